@@ -54,8 +54,9 @@ DOUBLES = 10
 LOCK = 5_716_093
 REFUSALS = (401, 403)
 ACCOUNT = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
+# MLflow's status for a run that has ended in each state
 _STATUS = {
-    "running": "RUNNING",
+    "running": "KILLED",  # a search has stopped the run
     "done": "FINISHED",
     "failed": "FAILED",
     "diverged": "FINISHED",

@@ -32,6 +32,8 @@ _KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 STARTED = "started.json"
 # the file in an attempt's folder that contains the record with which the attempt ended
 RECORD = "record.json"
+# an empty file in an attempt's folder which says that a search does not continue the run
+STOPPED_EARLY = "stopped_early"
 # the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
 NETWORK = "network.safetensors"
 # the folder in HARNESS_HOME for the results of checking that compilation does not change training updates

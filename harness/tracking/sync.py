@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_schema import NAME
-from harness.tracking.record import RecordError, Runs
+from harness.tracking.record import STOPPED_EARLY, RecordError, Runs
 from harness.tracking.store import Store, StoreError
 
 FORM = 4  # increase this number when MLflow should store other data, so that every run is sent again
@@ -16,9 +16,10 @@ FORM = 4  # increase this number when MLflow should store other data, so that ev
 
 def _stamp(runs: Runs, key: str) -> str:
     """Return a text that changes with the record and metrics of a run, by which unchanged runs are recognised."""
-    record = runs.record_file(key).stat()
-    spool = runs.folder(key) / "spool.jsonl"
-    return f"{FORM}:{record.st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}"
+    record = runs.record_file(key)
+    spool = record.with_name("spool.jsonl")
+    stopped = STOPPED_EARLY if record.with_name(STOPPED_EARLY).exists() else ""
+    return f"{FORM}:{record.stat().st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}{stopped}"
 
 
 def _joined(key: str, known: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
@@ -78,6 +79,9 @@ def sync(
             warn(f"{runs.folder(key)} cannot be read at the moment ({error.strerror}); its run is left out")
             continue
         assert record is not None, "the file of the record existed a moment ago"
+        if stamp.endswith(STOPPED_EARLY) and record.state == "running" and points:
+            stopped = f"stopped at update {points[-1].step} by a search"
+            record = record.ended("running", points[-1].time_unix_ms / 1000, error=stopped)
         if rebuild:
             store.forget(record)
         store.put(replace(record, results={**record.held_out, **record.results}), points, stamp, own, forgotten)

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import STOPPED_EARLY, Record, Runs
 from harness.tracking.store import MemoryStore, StoreError
 from harness.tracking.sync import sync
 from tests.support import CHECKOUT
@@ -320,3 +320,16 @@ def test_an_invalid_tracking_uri(monkeypatch: pytest.MonkeyPatch) -> None:
     unused: Any = MlflowStore("nonsense://somewhere")
     with pytest.raises(StoreError, match="nonsense://somewhere"):
         unused.find([KEY])
+
+
+def test_a_run_that_a_search_has_stopped(store: MlflowStore, uri: str, record: Make, runs: Runs) -> None:
+    """Check that MLflow shows a stopped training neither as running nor as finished, until it continues."""
+    key, seen = "c1" * 8, []
+    runs.write(record(key, state="running", ended_unix_s=None, results={}, cost={}))
+    MetricLog(runs.folder(key) / "spool.jsonl").append(88, {"pretrain.loss": 1.0})
+    for change in (Path.exists, Path.touch, Path.unlink):
+        change(runs.folder(key) / STOPPED_EARLY)
+        sync(runs, store, [key])
+        (run,) = _runs(uri, key)
+        seen.append((run.info.status, run.data.tags.get("harness.error")))
+    assert seen == [("RUNNING", None), ("KILLED", "stopped at update 88 by a search"), ("RUNNING", None)]
