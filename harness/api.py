@@ -76,11 +76,11 @@ def search(
         trials: the number of combinations.
         name: the name of the search; by default, the recipe, the method, the names of the settings, and `search`.
         profile: the scale of the experiments.
-        options: `budget_gpu_hours`, `scheduler`, `algorithm` and `seeds` as for `harness search`, and keys of a sweep's
-            file such as `data`. With a budget, `trials` has no effect.
+        options: `budget_gpu_hours`, `budget_hours`, `metric`, `scheduler`, `algorithm` and `seeds` as for `harness
+            search`, and keys of a sweep's file such as `data`. With `budget_gpu_hours`, `trials` has no effect.
 
     """
-    told = ("budget_gpu_hours", "scheduler", "algorithm", "seeds")
+    told = ("budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "seeds")
     own: dict[str, Any] = {key: options.pop(key) for key in told if key in options}
     asked = {"over": _plain(over), "trials": trials, **own}
     begun = begin({"recipe": recipe, "search": asked, **_plain(options)}, name, profile)

@@ -165,6 +165,10 @@ def _add_search(search: argparse.ArgumentParser) -> None:
         "--budget-gpu-hours", type=_hours, metavar="H", help="try as many combinations as H device-hours pay for"
     )
     search.add_argument(
+        "--budget-hours", type=_hours, metavar="H", help="begin no more trainings after H hours of wall time"
+    )
+    search.add_argument("--metric", help="what trainings are compared by: knn.valid.top1 (default) or knn.valid.top5")
+    search.add_argument(
         "--scheduler",
         choices=["asha", "median", "none"],
         help="stop trainings that are worse than others, as Ray Tune's ASHA (default) or its median rule does",

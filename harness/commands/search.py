@@ -19,8 +19,11 @@ from harness.config.parsing.sweeps import (
     as_table,
     combinations,
     declaration,
+    elapsed_hours,
     method_files,
     read_sweep,
+    stopped_early,
+    stopped_file,
     sweep_names,
     varied,
     write_sweep,
@@ -28,6 +31,7 @@ from harness.config.parsing.sweeps import (
 from harness.config.specs.datasets import DATASETS
 from harness.config.specs.kinds import subject_of
 from harness.core.errors import ConfigError
+from harness.core.file_io import write_json
 from harness.launch.search_algorithms import AT_ONCE, Tried, measured, next_combinations
 from harness.launch.site import read_site
 from harness.reporting.layouts.protocol_tables import Prepared
@@ -39,6 +43,8 @@ def search(
     over: Sequence[tuple[str, str]],
     trials: int | None,
     budget_gpu_hours: float | None,
+    budget_hours: float | None,
+    metric: str | None,
     algorithm: str | None,
     scheduler: str | None,
     seeds: int | None,
@@ -54,6 +60,7 @@ def search(
         return list_sweeps()
     told: dict[str, Any] = {"over": by_setting("--over", over), "algorithm": algorithm, "scheduler": scheduler}
     told |= {"seeds": seeds, "trials": trials, "budget_gpu_hours": budget_gpu_hours}
+    told |= {"budget_hours": budget_hours, "metric": metric}
     told = {name: value for name, value in told.items() if value}
     if options.what in sweep_names():
         name = _continued(options, told)
@@ -92,14 +99,20 @@ def _continued(options: SweepOptions, told: Mapping[str, Any]) -> str:
     declared, document = read_sweep(declaration(name))
     if declared.search is None:
         raise ConfigError(f"'{name}' is a sweep, whose values are listed; `harness sweep {name}` continues it")
-    if (set(told) - {"trials", "budget_gpu_hours", "seeds"}) or len(options.declaration()) > 1:
-        changeable = "--trials, --budget-gpu-hours and --seeds"
+    if (set(told) - {"trials", "budget_gpu_hours", "budget_hours", "seeds"}) or len(options.declaration()) > 1:
+        changeable = "--trials, --budget-gpu-hours, --budget-hours and --seeds"
         raise ConfigError(f"search '{name}' exists, and only {changeable} can be changed; name a recipe instead")
     budget = {"budget_gpu_hours": None} if "trials" in told else {}  # a number of trials replaces a budget
     changed = replace(declared, search=replace(declared.search, **{**budget, **told}))
     if changed != declared:
         write_sweep(changed, method_files(declared, document))
-    _extended(name, options.profile)
+    if "budget_hours" in told:  # the trainings for which there was no time get another chance
+        begun = {key: updates for key, updates in stopped_early(name, options.profile).items() if updates}
+        write_json(stopped_file(name, options.profile), begun)
+    # new combinations depend on the results of all earlier ones, so an interrupted search finishes those first
+    plan = plan_of([expand(name, options.profile)], options.profile, read_site(), measured=False)
+    if not any(run.spec.pretrains for run in plan.missing):
+        _extended(name, options.profile)
     return name
 
 
@@ -130,7 +143,7 @@ def _extended(name: str, profile: str) -> bool:
     declared, document = read_sweep(declaration(name))
     tried, runs = list(combinations(declared, document)), read_site().runs
     keys = [member.subject_key for member in expand(name, profile).members if member.cell != UNTRAINED]
-    scores = [measured(runs, key) for key in keys]
+    scores = [measured(runs, key, _search_of(declared)) for key in keys]
     scored = list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
     if new := _next(declared, document, scored, profile):
         longer = replace(declared, paired=_by_setting([*tried, *new]))
@@ -141,6 +154,8 @@ def _extended(name: str, profile: str) -> bool:
 def _next(declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str) -> list[dict[str, Any]]:
     """Return the combinations that a search tries next; none if it has made all its trials, or spent its budget."""
     search = _search_of(declared)
+    if search.is_over(elapsed_hours(declared.sweep, profile)):
+        return []
     count = search.trials - len(tried)
     if search.budget_gpu_hours:
         count = _affordable(declared, document, tried, profile)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import threading
 import time
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -132,7 +132,7 @@ class Board:
     def look(self, everything: bool = False) -> list[Line]:
         """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
         self._looks += 1
-        unfinished = [key for key, line in self._lines.items() if line.status not in FINISHED]
+        unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED]
         for key in unfinished if everything else heapq.nsmallest(READ_AT_ONCE, unfinished, self._turn):
             self._read[key] = self._looks
             line = self._lines[key] = _line(self._lines[key].run, self._runs)
@@ -161,7 +161,7 @@ class Board:
 
 
 class LiveView:
-    """Shows the progress of a plan's runs from a background thread."""
+    """Shows the progress of a plan's runs from a background thread; `rungs` return further lines about searches."""
 
     def __init__(
         self,
@@ -170,9 +170,10 @@ class LiveView:
         say: Callable[[str], None],
         begun: Container[str] = (),
         dropped: Container[str] = (),
+        rungs: Sequence[Callable[[], list[str]]] = (),
         console: Console | None = None,
     ) -> None:
-        self._board, self._say = Board(plan, runs, begun, dropped), say
+        self._board, self._say, self._rungs = Board(plan, runs, begun, dropped), say, rungs
         self._console = console or Console()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="board", daemon=True)
@@ -208,8 +209,12 @@ class LiveView:
                 # shared storage fails now and then; the next update of the view will show everything
                 with suppress(OSError):
                     board, elapsed = self._board.look(), time.monotonic() - self._started
-                    live.update(render(board, elapsed, self._left_s(board, elapsed)))
+                    shown = render(board, elapsed, self._left_s(board, elapsed))
+                    live.update(Group(shown, *map(Text, self._rung_lines())))
                     self._report_stuck()
+
+    def _rung_lines(self) -> list[str]:
+        return [line for lines_of in self._rungs for line in lines_of()]
 
     def _report_stuck(self) -> None:
         for problem in self._board.stuck():
@@ -237,7 +242,7 @@ class LiveView:
                     self._say(f"{line.status}: {title(line.run)}{spent}")
             if not over and time.monotonic() - spoken >= PLAIN_SECONDS:
                 spoken = time.monotonic()
-                self._say(progress(board, elapsed, self._left_s(board, elapsed)))
+                self._say("; ".join((progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines())))
 
 
 PAUSE = 0.1  # the progress bar is redrawn at most once in this many seconds

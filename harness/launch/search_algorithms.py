@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 
 from harness.config.parsing.search_space import Range, Search, space
+from harness.config.specs.metrics import RUNG_METRICS
 from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs
@@ -19,13 +20,12 @@ AT_ONCE = 8
 DRAWS = 100  # how many times a combination is drawn again if it has been tried already
 # a combination of values, and the score of its training; None without a score
 Tried = tuple[Mapping[str, Any], float | None]
-ACCURACY = "pretrain.knn_valid"  # the accuracy of nearest neighbours on held-out images, which trainings report
 
 
-def measured(runs: Runs, key: str) -> list[tuple[int, float]]:
-    """Return the accuracies that a training has reported so far, each with its time in Unix milliseconds."""
-    points = MetricLog(runs.folder(key) / "spool.jsonl").read()
-    return [(point.time_unix_ms, point.metrics[ACCURACY]) for point in points if ACCURACY in point.metrics]
+def measured(runs: Runs, key: str, search: Search) -> list[tuple[int, float]]:
+    """Return the accuracies that a training of a search has reported so far, each after its number of updates."""
+    name, points = RUNG_METRICS[search.metric], MetricLog(runs.folder(key) / "spool.jsonl").read()
+    return [(point.step, point.metrics[name]) for point in points if name in point.metrics]
 
 
 def next_combinations(search: Search, tried: Sequence[Tried], count: int) -> list[dict[str, Any]]:
@@ -88,13 +88,14 @@ def _optuna(
 ) -> Any:
     """Return Optuna's search algorithm, which knows the scores of earlier combinations."""
     try:
-        import optuna  # noqa: F401, PLC0415  # an optional package
+        import optuna  # noqa: PLC0415  # an optional package
     except ImportError:
         raise ConfigError(
             "--algorithm optuna needs the package optuna", "install it with `pip install optuna`"
         ) from None
     from ray.tune.search.optuna import OptunaSearch  # noqa: PLC0415  # takes seconds
 
+    optuna.logging.set_verbosity(optuna.logging.WARNING)
     points = [
         {
             setting: one.drawn(values[setting]) if isinstance(one, Range) else values[setting]
@@ -104,7 +105,7 @@ def _optuna(
     ]
     return OptunaSearch(
         dict(domains),
-        metric=ACCURACY,
+        metric="accuracy",
         mode="max",
         seed=seed,
         points_to_evaluate=points or None,

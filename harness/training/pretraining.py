@@ -34,7 +34,7 @@ class Pretraining:
     """Trains the encoder that a spec describes; `results` and `flags` are final after the last update.
 
     With `online_classifier`, a linear classifier is trained at the same time, and its accuracy is reported.
-    `online_knn` returns the accuracy of nearest neighbours for an encoder, which is reported ten times. Neither of them
+    `online_knn` returns the accuracies of nearest neighbours for an encoder, which are reported ten times. Neither
     affects the encoder, and neither is part of the run's key.
     """
 
@@ -46,7 +46,7 @@ class Pretraining:
         dataset: Dataset,
         ranks: Ranks,
         online_classifier: bool = False,
-        online_knn: Callable[[ResNet], float] | None = None,
+        online_knn: Callable[[ResNet], dict[str, float]] | None = None,
     ) -> None:
         self.spec, self.ranks, self.device = spec, ranks, ranks.device
         views = spec.data.views
@@ -122,7 +122,8 @@ class Pretraining:
             numbers["online_top1"] = self._probe.top1(self.ranks)
         before = state.history[-1]["updates"] if state.history else 0
         if self._online_knn and MEASUREMENTS * state.updates // self.total > MEASUREMENTS * before // self.total:
-            numbers["knn_valid"] = self._online_knn(state.online.encoder)
+            found = self._online_knn(state.online.encoder)
+            numbers |= {"knn_valid": found["top1"], "knn_valid_top5": found["top5"]}
         state.history = [*state.history, numbers][-collapse_diagnostics.LAST :]
         return numbers
 
@@ -173,7 +174,7 @@ def pretraining_task(
     dataset: Dataset,
     ranks: Ranks,
     online_classifier: bool = False,
-    online_knn: Callable[[ResNet], float] | None = None,
+    online_knn: Callable[[ResNet], dict[str, float]] | None = None,
 ) -> Pretraining | Supervised:
     """Return the object that trains the encoder of a spec; supervised training ignores the last two arguments."""
     if spec.objective.name == "supervised":

@@ -23,9 +23,13 @@ def ended(runs: Runs) -> dict[str, float | None]:
 
 @pytest.mark.long
 @pytest.mark.ray
+@pytest.mark.timeout(1200)
 def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a search whose driver is killed twice repeats no finished run, and tests its best combination."""
-    checkout = Checkout(tmp_path, epochs=8)
+    """Check that a search whose driver is killed twice repeats no finished run, and ends like an undisturbed one."""
+    for name in ("killed", "undisturbed"):
+        (tmp_path / name).mkdir()
+    checkout, undisturbed = Checkout(tmp_path / "killed", epochs=8), Checkout(tmp_path / "undisturbed", epochs=8)
+    assert undisturbed.harness(*SEARCH, "--name", "mine").returncode == 0
     runs = Runs(checkout.home / "runs")
     for finished in (1, 2):
         with subprocess.Popen(**checkout.command(*SEARCH, "--name", "mine")) as driver:
@@ -37,6 +41,9 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert checkout.harness(*SEARCH, "--name", "mine").returncode == 0
     after = ended(runs)
     assert {key: after[key] for key in before} == before
+    for file in ("mine/laptop/stopped.json", "mine/laptop/mine.csv", "mine-best/laptop/mine-best.csv"):
+        found, expected = ((one.home / "experiments" / file).read_text() for one in (checkout, undisturbed))
+        assert found == expected
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
     search, best = expand("mine", "laptop"), expand("mine-best", "laptop")

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from harness.config.specs.metrics import RUNG_METRICS
 from harness.core.errors import ConfigError
 
 _NUMBER = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
@@ -22,6 +23,8 @@ class Search:
         trials: the number of combinations, without a budget.
         budget_gpu_hours: if given, the search tries as many combinations as this budget pays for. On a machine without
             GPUs, these are hours of its processor.
+        budget_hours: if given, no more trainings begin once the search has taken this many hours of wall time.
+        metric: the accuracy by which trainings are compared, one of RUNG_METRICS.
         algorithm: `random` draws all combinations independently. `optuna` uses the results of earlier combinations.
         scheduler: the scheduler of Ray Tune that stops trainings which are worse than others; `none` stops none.
         seeds: the number of further seeds with which the best combination is trained.
@@ -31,9 +34,20 @@ class Search:
     over: dict[str, Any]
     trials: int = 20
     budget_gpu_hours: float | None = None
+    budget_hours: float | None = None
+    metric: str = "knn.valid.top1"
     algorithm: Literal["random", "optuna"] = "random"
     scheduler: Literal["asha", "median", "none"] = "asha"
     seeds: int = 3
+
+    def __post_init__(self) -> None:
+        if self.metric not in RUNG_METRICS:
+            problem = f"--metric {self.metric}: trainings do not report this metric at the rungs of a search"
+            raise ConfigError(problem, f"choose {' or '.join(RUNG_METRICS)}, which use no test images")
+
+    def is_over(self, elapsed_hours: float) -> bool:
+        """Return whether the search has used up its wall time."""
+        return self.budget_hours is not None and elapsed_hours >= self.budget_hours
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 import yaml
 
@@ -45,6 +45,7 @@ _NUMBER = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(log|linear):{_NUMBER}:{_NUMBER}:(\d{{1,4}})")
 _SECTION = re.compile(r"^(?:cells\[\d+\]\.)?(?:grid|set)\.")
 _RECIPE_OF_CELL = re.compile(r"cells\[\d+\]\.recipe")
+T = TypeVar("T")
 MOST_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
 
 
@@ -130,13 +131,26 @@ def stopped_file(name: str, profile: str) -> Path:
 
 def stopped_early(name: str, profile: str) -> dict[str, int]:
     """Return after how many updates a search has stopped trainings, by the key of the training."""
-    path = stopped_file(name, profile)
+    return _state_of_search(stopped_file(name, profile), dict[str, int])
+
+
+def elapsed_file(name: str, profile: str) -> Path:
+    """Return the path of the file that says how long a search has taken."""
+    return sweep_folder(name) / profile / "elapsed_hours.json"
+
+
+def elapsed_hours(name: str, profile: str) -> float:
+    """Return for how many hours runs of a search were executed, without the time in which it was interrupted."""
+    return _state_of_search(elapsed_file(name, profile), float)
+
+
+def _state_of_search(path: Path, form: type[T]) -> T:
     try:
-        return structure(dict[str, int], json.loads(path.read_bytes()))
+        return structure(form, json.loads(path.read_bytes()))
     except FileNotFoundError:
-        return {}
+        return form()
     except ValueError as error:
-        raise ConfigError(f"{shown(path)} is damaged ({error}); delete it, and the search judges again") from None
+        raise ConfigError(f"{shown(path)} is damaged ({error}); delete it, and the search writes it again") from None
 
 
 def declaration(name: str) -> Path:

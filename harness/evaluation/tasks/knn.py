@@ -105,8 +105,8 @@ def evaluate(spec: Knn, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: S
 
 def online_knn(
     spec: Pretrain, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
-) -> Callable[[ResNet], float] | None:
-    """Return a function that measures the held-out top-1 accuracy of an encoder during its pretraining.
+) -> Callable[[ResNet], dict[str, float]] | None:
+    """Return a function that measures the held-out accuracies of an encoder during its pretraining.
 
     The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
     or no held-out images, call `note` with a message, and return None.
@@ -115,10 +115,10 @@ def online_knn(
         note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
         return None
 
-    def top1(encoder: ResNet) -> float:
+    def accuracies(encoder: ResNet) -> dict[str, float]:
         groups = {id(layer.group): layer.group for layer in norms(encoder)}  # process groups cannot be copied
         copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
         classifier = NearestNeighbours(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
-        return classifier.scores("valid", [NEIGHBOURS])[0]["top1"]
+        return classifier.scores("valid", [NEIGHBOURS])[0]
 
-    return top1
+    return accuracies

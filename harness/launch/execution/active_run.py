@@ -175,9 +175,10 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
         return record
     attempt = own[0] if own else None
     nodes = from_all_ranks(context.node) if context.node else []
-    stop_files = {context.stop, *(f"{context.stop}-{name}" for name in (*nodes, key))} if context.stop else ()
+    stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
     told = (folder, attempt.check if attempt else unguarded, stop_requested, stop_files)
-    observer = RehearsalObserver(*told, interrupts=spec.pretrains) if context.rehearsal else RunObserver(*told)
+    rung = context.rung_update
+    observer = RehearsalObserver(*told, interrupts=spec.pretrains) if context.rehearsal else RunObserver(*told, rung)
     forget_peak()
     return ActiveRun(spec, record, runs, folder, attempt, observer, context)
 

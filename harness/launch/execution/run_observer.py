@@ -17,6 +17,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING
 
+from harness.config.specs.metrics import RUNG_METRICS
 from harness.core.file_io import write_whole
 from harness.tracking.metric_log import MetricLog
 
@@ -57,7 +58,8 @@ class RunObserver:
     Before a file is written, `guard` is called, which raises an error if another process has taken over the run.
 
     A stop is requested if `stop_requested` returns True or one of the files in `stop_files` exists. The observer looks
-    for these files at most once a second, because shared storage may be slow.
+    for these files at most once a second, because shared storage may be slow. With `rung_update`, the run also stops
+    after the first report of its accuracy from this update on.
     """
 
     def __init__(
@@ -66,8 +68,9 @@ class RunObserver:
         guard: Callable[[], None],
         stop_requested: Callable[[], bool] = never_requested,
         stop_files: Collection[str] = (),
+        rung_update: int | None = None,
     ) -> None:
-        self.guard = guard
+        self.guard, self._rung_update = guard, rung_update
         self._stop_requested, self._stop_files = stop_requested, stop_files
         self._stopping, self._looked = False, -math.inf
         self._spool = MetricLog(folder / "spool.jsonl")
@@ -91,6 +94,8 @@ class RunObserver:
     def report(self, step: int, metrics: dict[str, float]) -> None:
         self.guard()
         self._spool.append(step, metrics)
+        if self._rung_update is not None and step >= self._rung_update and metrics.keys() & RUNG_METRICS.values():
+            self._stopping, self._written = True, 0.0  # the progress of this last update is written too
 
     def progress(self, progress: Progress) -> None:
         now = time.monotonic()

@@ -17,8 +17,7 @@ from harness.tracking.attempt import seems_free
 from harness.tracking.mlflow_schema import NAME
 from harness.tracking.record import FINISHED, Record, RecordError, Runs
 
-# `stopped` only occurs while a sweep works: a search has stopped the run, because others are better
-Status = Literal["done", "diverged", "failed", "running", "interrupted", "stopped", "missing", "unreadable"]
+Status = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 
 
 @dataclass(frozen=True)

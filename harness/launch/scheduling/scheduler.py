@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ray.tune import PlacementGroupFactory
 from ray.tune.schedulers import FIFOScheduler
@@ -18,6 +18,9 @@ from harness.launch.scheduling.capacity import Capacity, Resources, Slot, descri
 from harness.launch.scheduling.resources import Demand
 from harness.launch.scheduling.retries import Attempts
 from harness.tracking.record import FINISHED
+
+if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
+    from harness.launch.scheduling.early_stopping import Rungs
 
 ELSEWHERE = "elsewhere"  # the result of an attempt if another sweep is working on the run
 STOPPED = "stopped"  # the result of an attempt that was asked to stop
@@ -55,6 +58,7 @@ class Scheduler(Searcher):
         attempts: Attempts,
         say: Callable[[str], None],
         unneeded: Callable[[str], None] = lambda _: None,
+        searches: Sequence[Rungs] = (),
     ) -> None:
         """Prepare to start the runs in `missing`; `look` reads the state of a run from disk.
 
@@ -64,11 +68,12 @@ class Scheduler(Searcher):
         alive. When the sweep starts, the nodes that are alive must be large enough for every run. `unneeded` is called
         with the key of a run or encoder as soon as all runs in `missing` that depend on it have finished.
 
-        The attribute `dropped` contains the keys of runs that a search has stopped, and of their evaluations.
+        The attribute `dropped` contains the keys of runs that `searches` have stopped, and of their evaluations.
         """
         super().__init__(metric=None, mode=None)
         self._look, self._living, self._attempts, self._say = look, living, attempts, say
         self._demands, self._capacity = demands, Capacity(living())
+        self._searches = searches
         self._unplaceable: set[Demand] = set()
         self._followed = time.monotonic()
         self._unneeded, self._dependents = unneeded, Counter(key for run in missing for key in run.spec.needs)
@@ -106,15 +111,26 @@ class Scheduler(Searcher):
             return None if self._running else Searcher.FINISHED
         self._follow_nodes()
         self._look_elsewhere()
-        ready = [run for run in self._waiting if self._finished.issuperset(run.spec.needs)]
-        for run in ready:
-            if self._demands[run.key] not in self._unplaceable:
+        self._drop_stopped()
+        ready = False
+        for run in (one for one in self._waiting if self._finished.issuperset(one.spec.needs)):
+            ready = True
+            held = any(search.holds(run.key) for search in self._searches)
+            if not held and self._demands[run.key] not in self._unplaceable:
                 return self._begin(trial_id, run)
         if self._running or self._elsewhere or ready:
             return None
         self.skipped += self._waiting  # these runs cannot start, because a run on which they depend has failed
         self._waiting = []
         return Searcher.FINISHED
+
+    def _drop_stopped(self) -> None:
+        """Do not continue the trainings that searches have stopped, and do not evaluate them."""
+        for search in self._searches:
+            search.count_time(time.monotonic())
+            for run in [one for one in self._waiting if search.has_stopped(one.key)]:
+                self._waiting.remove(run)
+                self.dropped |= {run.key, *self._drop_evaluations(run.key)}
 
     def _begin(self, trial_id: str, run: Planned) -> dict[str, Any] | None:
         demand = self._demands[run.key]
@@ -129,11 +145,13 @@ class Scheduler(Searcher):
         self._along[trial_id] = along
         self._waiting = [other for other in self._waiting if other not in along]
         self.begun |= {one.key for one in (run, *along)}
+        rungs = [search.begin(run.key) for search in self._searches]
         return {
             "key": run.key,
             "demand": asdict(demand),
             "one_node": len({slot.node for slot in slots}) == 1,
             "companions": [other.key for other in along],
+            "rung_update": next((update for update in rungs if update is not None), None),
         }
 
     def trial_started(self, trial_id: str) -> None:
@@ -179,6 +197,8 @@ class Scheduler(Searcher):
         if state is None:  # the attempt failed; the run can be tried again once the lease of the attempt has expired
             self._elsewhere.append((run, (*DROPPED, "failed")))
             self._looked = 0.0
+        elif state == STOPPED and self._searches:  # a training that has passed its rung continues at once
+            self._look_at(run, DROPPED)
         elif state in (ELSEWHERE, STOPPED):
             self._elsewhere.append((run, DROPPED))
         else:
@@ -188,9 +208,8 @@ class Scheduler(Searcher):
             self._look_at(other, again=(*DROPPED, "failed"))
 
     def _ended(self, run: Planned, state: str) -> None:
-        if state == "stopped":
-            self.dropped |= {run.key, *self._drop_evaluations(run.key)}
-            return
+        for search in self._searches:
+            search.returned(run.key, ended=True)
         if state not in FINISHED:
             self.failed.append(run)
             return
@@ -227,8 +246,10 @@ class Scheduler(Searcher):
             self._ended(run, state)
         elif self._attempts.spent(run.key):
             self._attempts.give_up(run.key)
-            self.failed.append(run)
+            self._ended(run, "failed")
         else:
+            for search in self._searches:
+                search.returned(run.key, ended=False)
             self._waiting.insert(0, run)
 
     def save(self, checkpoint_path: str) -> None:

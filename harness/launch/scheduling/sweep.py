@@ -66,7 +66,7 @@ def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehears
     with DriverShutdown() as shutdown, connected(site.ray_address) as nodes:
         # These imports load the rest of Ray, which takes seconds, so they are postponed until Ray is needed.
         from harness.launch.scheduling.capacity import check_fits  # noqa: PLC0415
-        from harness.launch.scheduling.early_stopping import EarlyStopping, trainings_of  # noqa: PLC0415
+        from harness.launch.scheduling.early_stopping import searches_of  # noqa: PLC0415
         from harness.launch.scheduling.hanging import HangingRuns  # noqa: PLC0415
         from harness.launch.scheduling.resources import choices, demands  # noqa: PLC0415
         from harness.launch.scheduling.retries import Attempts, Noting  # noqa: PLC0415
@@ -88,22 +88,22 @@ def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehears
         with ExitStack() as held:
             scratch = held.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray))
             stop = Path(scratch) / "stop"
-            searches = trainings_of(plan)
-            early = EarlyStopping(searches, plan, site.runs, str(stop), say)
-            look = partial(_status_of, site.runs, early.has_stopped)
+            searches = searches_of(plan, site.runs, say) if rehearsed is None else []
             scheduler = Scheduler(
                 plan.missing,
                 _finished(plan),
-                look,
+                partial(_status_of, site.runs),
                 demand_of,
                 partial(staying, stop),
                 attempts,
                 say,
                 partial(delete_features, site.runs, Path(scratch)),
+                searches,
             )
             write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
             held.callback(Heartbeat(Path(scratch)).stop)
-            held.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped))
+            rungs = [search.lines for search in searches]
+            held.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, rungs))
             held.enter_context(HeadWatchdog(anchor(), partial(_headless, held)))
             shutdown.let_runs_finish(stop, scheduler.close, say)
             context = replace(_context(site), stop=str(stop), rehearsal=rehearsed is not None)
@@ -112,7 +112,7 @@ def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehears
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSED_SILENCE_S, checkpoint_seconds=0.0)
             hanging = HangingRuns(site.runs, say)
-            _tune(scheduler, [Noting(attempts, scheduler.trial_started), hanging, early], context, scratch)
+            _tune(scheduler, [Noting(attempts, scheduler.trial_started), hanging], context, scratch)
         ended = time.monotonic()
         shutdown.check()
     if not scheduler.complete:
@@ -200,14 +200,10 @@ def staying(stop: Path) -> dict[str, dict[str, float]]:
     return {node: resources for node, resources in living().items() if node not in gone}
 
 
-def _status_of(runs: Runs, stopped: Callable[[str], bool], run: Planned) -> Status:
-    """Return the state of a run on disk; if storage does not answer, return `running`, so that it is checked again.
-
-    `stopped` returns whether a search has stopped an interrupted run.
-    """
+def _status_of(runs: Runs, run: Planned) -> Status:
+    """Return the state of a run on disk; if storage does not answer, return `running`, so that it is checked again."""
     try:
-        found = status(runs, run.key, run.spec, reclaim)
-        return "stopped" if found == "interrupted" and stopped(run.key) else found
+        return status(runs, run.key, run.spec, reclaim)
     except OSError:
         return "running"
 

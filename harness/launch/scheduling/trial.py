@@ -33,7 +33,7 @@ def trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
     Each attempt starts from the last checkpoint of the run, if there is one.
     """
     demand = Demand(**config["demand"])
-    context = _on_this_node(replace(context, recomputes=demand.recomputes))
+    context = _on_this_node(replace(context, recomputes=demand.recomputes, rung_update=config["rung_update"]))
     state = _together(config, context, demand, scratch) if demand.workers > 1 else _alone(config, context, demand)
     tune.report({"state": state})
 

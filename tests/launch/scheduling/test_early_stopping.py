@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import random
+import time
+import uuid
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -14,44 +16,83 @@ import pytest
 pytest.importorskip("ray.tune")
 
 from harness.cli import main
-from harness.config.expansion.expand import UNTRAINED, expand
+from harness.config.expansion.expand import expand
+from harness.config.parsing.sweeps import stopped_file
+from harness.launch.execution.run_observer import RunObserver
 from harness.launch.planning.plan import Plan
-from harness.launch.scheduling import early_stopping
-from harness.launch.scheduling.early_stopping import EarlyStopping, trainings_of
-from harness.launch.search_algorithms import ACCURACY
+from harness.launch.scheduling.early_stopping import searches_of
+from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.retries import Attempts
+from harness.launch.scheduling.scheduler import STOPPED, Scheduler
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, Runs
-from harness.training import pretraining
+from harness.tracking.record import STOPPED_EARLY, Record, Runs
 from tests.support import CHECKOUT
 
 TRIALS = 12
+UPDATES = [*range(41, 405, 41), 405]  # after these updates, the trainings of the tests report their accuracy
+SCORES = np.random.RandomState(0).uniform(20, 90, (TRIALS, len(UPDATES)))
 
 
 class Driver:
-    """A search whose trainings report what a test says, and the object that stops them."""
+    """A sweep of a search with the real scheduler, whose trainings report SCORES instead of training."""
 
-    def __init__(self, plan: Plan, runs: Runs, stop: Path) -> None:
-        self.plan, self.runs, self.stop = plan, runs, stop
+    def __init__(self, planned: Callable[..., Plan], runs: Runs, write: Callable[..., Record]) -> None:
+        self.planned, self.runs, self.write = planned, runs, write
         self.said: list[str] = []
-        self.keys = [run.key for run in plan.runs if run.spec.pretrains]
-        self.resume()
+        self.ends: dict[str, str] = {}  # the states of the runs that end before their first measurement
 
-    def resume(self) -> None:
-        """Start the sweep again, as after a crash of its driver."""
-        told = (trainings_of(self.plan), self.plan, self.runs, str(self.stop), self.said.append)
-        self.early = EarlyStopping(*told, clock=iter(range(10**6)).__next__)
+    def declare(self, *options: str) -> None:
+        over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
+        assert main(["search", "byol_r50_300ep", *over, "--name", "mine", "--plan", *options]) == 0
+        self.keys = [member.subject_key for member in expand("mine", "laptop").members if member.pretraining]
 
-    def report(self, key: str, accuracy: float) -> bool:
-        """Write a measurement of a training, and return whether the training has to stop."""
-        log = MetricLog(self.runs.folder(key) / "spool.jsonl")
-        log.append(10 * len(log.read()) + 10, {ACCURACY: accuracy})
-        trials: list[Any] = [SimpleNamespace(status="RUNNING", config={"key": key})]
-        self.early.on_step_begin(0, trials)
-        return Path(f"{self.stop}-{key}").exists()
+    def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
+        """Start the sweep, or start it again as after a crash of its driver."""
+        self.plan = plan = self.planned(*(replace(expand("mine", "laptop"), table=name) for name in tables))
+        (self.search,) = searches_of(plan, self.runs, self.said.append)
+        self.running: dict[str, dict[str, Any]] = {}
+        self.scheduler = Scheduler(
+            plan.missing,
+            plan.keys() - {run.key for run in plan.missing},
+            lambda _: "interrupted",
+            dict.fromkeys(plan.specs, Demand(workers=1, cpus=1, gpu=0.0)),
+            lambda: {"node": {"CPU": float(places)}},
+            Attempts(self.runs),
+            pytest.fail,
+            searches=[self.search],
+        )
 
-    def compare(self, key: str, accuracy: float) -> bool:
-        """Write the measurements of a training until it is compared, and return whether it has to stop."""
-        return [self.report(key, accuracy) for _ in range(early_stopping.FIRST_COMPARED)][-1]
+    def work(self, seed: int = 0, attempts: int = 1000) -> None:
+        """Let attempts end in a random order, until the sweep is complete."""
+        order = random.Random(seed)
+        for _ in range(attempts):
+            while isinstance(config := self.scheduler.suggest(trial := uuid.uuid4().hex), dict):
+                self.running[trial] = config
+            if not self.running:
+                assert self.scheduler.complete
+                return
+            trial = order.choice(list(self.running))
+            self.scheduler.on_trial_complete(trial, {"state": self._attempt(self.running.pop(trial))})
+
+    def _attempt(self, config: dict[str, Any]) -> str:
+        key = config["key"]
+        if key in self.keys and key not in self.ends:
+            self.write(self.plan.specs[key], "running")
+            observer = RunObserver(self.runs.folder(key), lambda: None, rung_update=config["rung_update"])
+            for update, score in list(zip(UPDATES, SCORES[self.keys.index(key)], strict=True))[self.made(key) :]:
+                observer.report(update - 1, {"pretrain.loss": 1.0})
+                assert not observer.stopping()
+                observer.report(update, {"pretrain.knn_valid": score, "pretrain.knn_valid_top5": 100 - score})
+                if observer.stopping():
+                    return STOPPED
+        return self.write(self.plan.specs[key], self.ends.get(key, "done")).state
+
+    def made(self, key: str) -> int:
+        """Return how many tenths of its updates a training has made."""
+        return len(MetricLog(self.runs.folder(key) / "spool.jsonl").read()) // 2
+
+    def tenths(self) -> list[int]:
+        return [self.made(key) for key in self.keys]
 
 
 @pytest.fixture
@@ -62,87 +103,111 @@ def driver(
     runs: Runs,
     write: Callable[..., Record],
 ) -> Driver:
-    """Return a search of TRIALS trainings, which have all begun."""
     monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
-    over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
-    assert main(["search", "byol_r50_300ep", *over, "--name", "mine", "--plan"]) == 0
-    for member in expand("mine", "laptop").members:
-        if member.cell != UNTRAINED:
-            write(member.subject, "running")
-    return Driver(planned(expand("mine", "laptop")), runs, tmp_path / "stop")
+    return Driver(planned, runs, write)
 
 
-def test_only_the_best_third_continues(driver: Driver) -> None:
-    """Check the decisions after the second and the sixth measurement against the rule, written out with numpy."""
-    assert pretraining.MEASUREMENTS == early_stopping.MEASUREMENTS
-    scores = np.random.RandomState(0).uniform(20, 90, (TRIALS, early_stopping.MEASUREMENTS))
+def asha(scores: np.ndarray) -> list[int]:
+    """Return after how many tenths each training ends, if it must be in the best quarter of the earlier ones."""
     known: dict[int, list[float]] = {2: [], 6: []}
-    updates = 0
-    for key, own in zip(driver.keys, scores, strict=True):
-        for number, accuracy in enumerate(own, 1):
-            updates += 1
-            worse = len(known.get(number, [])) > 0 and accuracy < np.percentile(known[number], 100 * 2 / 3)
-            if number in known:
-                known[number].append(accuracy)
-            assert driver.report(key, accuracy) == worse
-            if worse:
-                break
-    assert updates < scores.size / 2
+
+    def end(own: np.ndarray) -> int:
+        for tenth, earlier in known.items():
+            earlier.append(own[tenth - 1])
+            if len(earlier) > 1 and earlier[-1] < np.percentile(earlier[:-1], 75):
+                return tenth
+        return 10
+
+    return [end(own) for own in scores]
 
 
-def test_a_search_remembers(driver: Driver) -> None:
-    """Check that a search that continues after a crash compares new measurements with all earlier ones."""
-    first, second, third, *_ = driver.keys
-    assert not driver.compare(first, 80.0)
-    assert driver.compare(second, 70.0)
-    Path(f"{driver.stop}-{second}").unlink()
-    driver.resume()
-    assert Path(f"{driver.stop}-{second}").exists()
-    assert driver.compare(third, 75.0)  # between the second and the first
-    assert not driver.report(first, 10.0)  # only the second and the sixth measurement are compared
+@pytest.mark.parametrize(("places", "crashes"), [(1, 0), (TRIALS, 0), (5, 4)])
+def test_only_the_best_quarter_continues(driver: Driver, places: int, crashes: int) -> None:
+    """Check the decisions against ASHA's rule, whatever the order in which trainings arrive, and despite crashes."""
+    driver.declare()
+    for crash in range(crashes):
+        driver.start(places)
+        driver.work(crash, attempts=3)
+        stopped_file("mine", "laptop").unlink(missing_ok=True)
+    driver.start(places)
+    driver.work()
+    expected = asha(SCORES)
+    assert set(expected) == {2, 6, 10}
+    assert driver.tenths() == expected
+    assert driver.search.lines() == [
+        f"mine, rung at 20%: {TRIALS} compared, {TRIALS - expected.count(2)} continued",
+        f"mine, rung at 60%: {TRIALS - expected.count(2)} compared, {expected.count(10)} continued",
+    ]
+
+
+def test_another_metric(driver: Driver) -> None:
+    """Check that `--metric` chooses the accuracy by which trainings are compared."""
+    driver.declare("--metric", "knn.valid.top5")
+    driver.start()
+    driver.work()
+    assert driver.tenths() == asha(100 - SCORES) != asha(SCORES)
+
+
+def test_nothing_waits_for_trainings_that_have_ended(driver: Driver) -> None:
+    """Check that later trials are judged if earlier ones fail, diverge, or finish without measurements."""
+    driver.declare()
+    driver.ends = dict(zip(driver.keys, ("failed", "diverged", "done"), strict=False))
+    driver.start(TRIALS)
+    driver.work()
+    assert driver.tenths() == [0, 0, 0, *asha(SCORES[3:])]
 
 
 def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a stopped training and its evaluation leave the plan, and that the table says at which update."""
-    first, second, *_ = driver.keys
-    driver.compare(first, 80.0)
-    driver.compare(second, 70.0)
-    checkpoint = driver.runs.folder(second) / "checkpoints" / "checkpoint-000000017.pt"
-    checkpoint.parent.mkdir()
-    checkpoint.touch()
-    assert not driver.early.has_stopped(first)
-    assert driver.early.has_stopped(second)
-    (line,) = driver.said
-    assert "at update 17" in line
-    before, after = (
-        set(one.runs()) for one in (replace(expand("mine", "laptop"), stopped={}), expand("mine", "laptop"))
-    )
-    assert second in before - after
-    assert len(before - after) == 2
+    """Check that stopped trainings and their evaluations leave the plan, and that the table says at which update."""
+    driver.declare()
+    driver.start()
+    driver.work()
+    stopped = {key: UPDATES[end - 1] for key, end in zip(driver.keys, asha(SCORES), strict=True) if end < 10}
+    after = expand("mine", "laptop")
+    assert after.stopped == stopped
+    assert len(driver.said) == len(stopped)
+    assert {key for key in driver.keys if (driver.runs.folder(key) / STOPPED_EARLY).exists()} == stopped.keys()
+    assert replace(after, stopped={}).runs().keys() - after.runs().keys() == driver.scheduler.dropped
+    assert len(driver.scheduler.dropped) == 2 * len(stopped)
     capsys.readouterr()
     assert main(["report", "mine"]) == 0
-    assert "| 17 " in capsys.readouterr().out
+    assert capsys.readouterr().out.count("| 82 ") == asha(SCORES).count(2)
 
 
-def test_trainings_of_other_tables_go_on(driver: Driver, planned: Callable[..., Plan]) -> None:
+def test_trainings_of_other_tables_go_on(driver: Driver) -> None:
     """Check that a training is not stopped if another table of the same plan needs it."""
-    other = replace(expand("mine", "laptop"), table="other")
-    driver.plan = planned(expand("mine", "laptop"), other)
-    driver.resume()
-    first, second, *_ = driver.keys
-    assert not driver.compare(first, 80.0)
-    assert not driver.compare(second, 70.0)
+    driver.declare()
+    driver.start(tables=("mine", "other"))
+    driver.work()
+    assert driver.tenths() == [10] * TRIALS
 
 
-@pytest.mark.parametrize(("scheduler", "stops"), [("median", True), ("none", False)])
-def test_other_schedulers(scheduler: str, stops: bool, driver: Driver) -> None:
+def test_a_budget_of_wall_time(driver: Driver) -> None:
+    """Check that time adds up over crashes, that begun trainings end, and that more time lets the others begin."""
+    driver.declare("--budget-hours", "3")
+    for _ in range(2):
+        driver.start()
+        driver.work(attempts=2)
+        assert 0 not in expand("mine", "laptop").stopped.values()
+        driver.search.count_time(time.monotonic() + 2 * 3600)
+    driver.work()
+    assert driver.tenths() == [*asha(SCORES[:2]), *[0] * (TRIALS - 2)]
+    assert main(["search", "mine", "--budget-hours", "9", "--plan"]) == 0
+    driver.start()
+    driver.work()
+    assert driver.tenths() == asha(SCORES)
+
+
+@pytest.mark.parametrize("scheduler", ["median", "none"])
+def test_other_schedulers(scheduler: str, driver: Driver) -> None:
     """Check that the median rule stops a training that is worse than most of at least three, and `none` stops none."""
-    over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS), "--scheduler", scheduler]
-    assert main(["search", "byol_r50_300ep", *over, "--name", "other", "--plan"]) == 0
-    driver.plan = replace(driver.plan, runs=tuple(replace(run, cells=("other:x",)) for run in driver.plan.runs))
-    assert trainings_of(driver.plan), "every search measures its trainings, because Optuna needs their accuracy"
-    driver.resume()
-    for key in driver.keys[:4]:
-        assert not driver.compare(key, 80.0)
-    assert driver.compare(driver.keys[4], 10.0) == stops
+    driver.declare("--scheduler", scheduler)
+    driver.start(4)
+    driver.work()
+    if scheduler == "none":
+        assert driver.tenths() == [10] * TRIALS
+    else:
+        worse = [trial >= 3 and SCORES[trial, 1] < np.median(SCORES[:trial, 1]) for trial in range(TRIALS)]
+        assert any(worse)
+        assert [end == 2 for end in driver.tenths()] == worse

@@ -58,7 +58,7 @@ def test_an_unreadable_status_is_read_again_later(
     """Check that a run whose status cannot be read counts as running and is checked again later."""
     monkeypatch.setattr(sweep_module, "status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
     run = planned(two_cells).runs[0]
-    assert [sweep_module._status_of(runs, lambda _: False, run) for _ in range(2)] == ["running", "done"]
+    assert [sweep_module._status_of(runs, run) for _ in range(2)] == ["running", "done"]
 
 
 @pytest.fixture
