@@ -58,7 +58,6 @@ class Scheduler(Searcher):
         attempts: Attempts,
         say: Callable[[str], None],
         unneeded: Callable[[str], None] = lambda _: None,
-        searches: Sequence[Rungs] = (),
     ) -> None:
         """Prepare to start the runs in `missing`; `look` reads the state of a run from disk.
 
@@ -68,12 +67,12 @@ class Scheduler(Searcher):
         alive. When the sweep starts, the nodes that are alive must be large enough for every run. `unneeded` is called
         with the key of a run or encoder as soon as all runs in `missing` that depend on it have finished.
 
-        The attribute `dropped` contains the keys of runs that `searches` have stopped, and of their evaluations.
+        The searches in the attribute `searches` pause and stop their trainings. The attribute `dropped` contains the
+        keys of the trainings that they have stopped, and of their evaluations.
         """
         super().__init__(metric=None, mode=None)
         self._look, self._living, self._attempts, self._say = look, living, attempts, say
         self._demands, self._capacity = demands, Capacity(living())
-        self._searches = searches
         self._unplaceable: set[Demand] = set()
         self._followed = time.monotonic()
         self._unneeded, self._dependents = unneeded, Counter(key for run in missing for key in run.spec.needs)
@@ -89,6 +88,7 @@ class Scheduler(Searcher):
         self._running: dict[str, Planned] = {}
         self._closed = False
         self.begun: set[str] = set()
+        self.searches: Sequence[Rungs] = ()
         self.dropped: set[str] = set()
         self.failed: list[Planned] = []
         self.skipped: list[Planned] = []
@@ -115,7 +115,7 @@ class Scheduler(Searcher):
         ready = False
         for run in (one for one in self._waiting if self._finished.issuperset(one.spec.needs)):
             ready = True
-            held = any(search.holds(run.key) for search in self._searches)
+            held = any(search.holds(run.key) for search in self.searches)
             if not held and self._demands[run.key] not in self._unplaceable:
                 return self._begin(trial_id, run)
         if self._running or self._elsewhere or ready:
@@ -126,7 +126,7 @@ class Scheduler(Searcher):
 
     def _drop_stopped(self) -> None:
         """Do not continue the trainings that searches have stopped, and do not evaluate them."""
-        for search in self._searches:
+        for search in self.searches:
             search.count_time(time.monotonic())
             for run in [one for one in self._waiting if search.has_stopped(one.key)]:
                 self._waiting.remove(run)
@@ -145,7 +145,7 @@ class Scheduler(Searcher):
         self._along[trial_id] = along
         self._waiting = [other for other in self._waiting if other not in along]
         self.begun |= {one.key for one in (run, *along)}
-        rungs = [search.begin(run.key) for search in self._searches]
+        rungs = [search.begin(run.key) for search in self.searches]
         return {
             "key": run.key,
             "demand": asdict(demand),
@@ -197,7 +197,7 @@ class Scheduler(Searcher):
         if state is None:  # the attempt failed; the run can be tried again once the lease of the attempt has expired
             self._elsewhere.append((run, (*DROPPED, "failed")))
             self._looked = 0.0
-        elif state == STOPPED and self._searches:  # a training that has passed its rung continues at once
+        elif state == STOPPED and self.searches:  # a training that has passed its rung continues at once
             self._look_at(run, DROPPED)
         elif state in (ELSEWHERE, STOPPED):
             self._elsewhere.append((run, DROPPED))
@@ -208,7 +208,7 @@ class Scheduler(Searcher):
             self._look_at(other, again=(*DROPPED, "failed"))
 
     def _ended(self, run: Planned, state: str) -> None:
-        for search in self._searches:
+        for search in self.searches:
             search.returned(run.key, ended=True)
         if state not in FINISHED:
             self.failed.append(run)
@@ -248,7 +248,7 @@ class Scheduler(Searcher):
             self._attempts.give_up(run.key)
             self._ended(run, "failed")
         else:
-            for search in self._searches:
+            for search in self.searches:
                 search.returned(run.key, ended=False)
             self._waiting.insert(0, run)
 

@@ -88,7 +88,6 @@ def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehears
         with ExitStack() as held:
             scratch = held.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray))
             stop = Path(scratch) / "stop"
-            searches = searches_of(plan, site.runs, say) if rehearsed is None else []
             scheduler = Scheduler(
                 plan.missing,
                 _finished(plan),
@@ -98,8 +97,8 @@ def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehears
                 attempts,
                 say,
                 partial(delete_features, site.runs, Path(scratch)),
-                searches,
             )
+            scheduler.searches = searches = searches_of(plan, site.runs, say) if rehearsed is None else []
             write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
             held.callback(Heartbeat(Path(scratch)).stop)
             rungs = [search.lines for search in searches]

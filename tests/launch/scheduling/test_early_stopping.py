@@ -59,8 +59,8 @@ class Driver:
             lambda: {"node": {"CPU": float(places)}},
             Attempts(self.runs),
             pytest.fail,
-            searches=[self.search],
         )
+        self.scheduler.searches = [self.search]
 
     def work(self, seed: int = 0, attempts: int = 1000) -> None:
         """Let attempts end in a random order, until the sweep is complete."""
