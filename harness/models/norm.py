@@ -61,8 +61,9 @@ class BatchNorm(nn.Module):
             mean, variance = self.running_mean, self.running_var
             return F.batch_norm(x, mean, variance, self.weight, self.bias, False, 0.0, self.eps)
         if self.group is None and not torch.compiler.is_compiling():
-            parts = [self._one_view(part, view) for view, part in enumerate(x.chunk(self.views))]
-            return parts[0] if len(parts) == 1 else torch.cat(parts)
+            if self.views == 1:  # the backward pass of `chunk` would copy the gradient, even for a single part
+                return self._one_view(x, 0)
+            return torch.cat([self._one_view(part, view) for view, part in enumerate(x.chunk(self.views))])
         y, mean, variance = normalise(x, self.weight, self.bias, self.eps, self.views, self.group)
         with torch.no_grad():
             self.seen_means += mean
