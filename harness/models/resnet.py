@@ -19,6 +19,31 @@ from torch.utils.checkpoint import checkpoint
 from harness.models.norm import Norm, StandardisedConv2d, normalisation
 
 
+class Convolution(nn.Conv2d):
+    """A convolution without bias that a CPU trains as one matrix product, if it has many channels and a small output.
+
+    torch's kernel for CPUs is slow if the weights do not fit into the cache, and each is used for only a few positions
+    of an image. This is the case in the last stage of a ResNet for images of up to 96 pixels.
+    """
+
+    LEAST_CHANNELS, LARGEST_SIDE = 512, 3
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Apply the convolution to maps (B, C, H, W)."""
+        if torch.compiler.is_compiling() or not self._is_faster_as_product(x):
+            return self._conv_forward(x, self.weight, None)
+        padded = F.pad(x.permute(0, 2, 3, 1), (0, 0, 1, 1, 1, 1))
+        patches = padded.unfold(1, 3, self.stride[0]).unfold(2, 3, self.stride[1]).movedim(3, -1).flatten(3)
+        # with channels_last, the weights are already stored in the order of a patch: row, column, channel
+        return F.linear(patches, self.weight.permute(0, 2, 3, 1).flatten(1)).permute(0, 3, 1, 2)
+
+    def _is_faster_as_product(self, x: Tensor) -> bool:
+        if self.out_channels < self.LEAST_CHANNELS or max(x.shape[2:]) > self.LARGEST_SIDE * self.stride[0]:
+            return False
+        usual = (self.kernel_size, self.padding, self.dilation) == ((3, 3), (1, 1), (1, 1))
+        return usual and self.training and x.is_cpu and not torch.is_autocast_enabled("cpu")
+
+
 class Basic(nn.Module):
     """Computes relu(x + norm(conv3x3(relu(norm(conv3x3(x)))))).
 
@@ -193,7 +218,7 @@ def convolution(inputs: int, outputs: int, size: int, stride: int = 1, *, norm: 
 
     With group norm, the weights of the convolution are standardised.
     """
-    kind = nn.Conv2d if norm == "batch" else StandardisedConv2d
+    kind = Convolution if norm == "batch" else StandardisedConv2d
     layer = kind(inputs, outputs, size, stride, padding=size // 2, bias=False)
     initialise(layer)
     return layer

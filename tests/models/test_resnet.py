@@ -11,7 +11,7 @@ from torch import nn
 
 from harness.models.norm import BatchNorm
 from harness.models.pass_cost import multiply_adds
-from harness.models.resnet import ResNet, parameter_count
+from harness.models.resnet import ResNet, convolution, parameter_count
 
 
 def adopting(encoder: str, theirs: nn.Module, norm: str = "batch") -> ResNet:
@@ -175,3 +175,15 @@ def test_an_unknown_encoder() -> None:
     """Check that the error for an unknown encoder lists the available encoders."""
     with pytest.raises(ValueError, match=r"resnet35.*resnet18.*resnet200"):
         ResNet("resnet35")
+
+
+@pytest.mark.parametrize(("height", "width", "stride"), [(2, 2, 1), (1, 3, 1), (4, 4, 2), (5, 6, 2)])
+def test_a_convolution_as_a_matrix_product(height: int, width: int, stride: int) -> None:
+    """Check that the faster way to train wide convolutions on small maps gives torch's outputs and gradients."""
+    layer = convolution(5, 512, 3, stride, norm="batch").double()
+    x = torch.randn(3, 5, height, width, dtype=torch.float64, requires_grad=True)
+    ours, theirs = layer(x), nn.functional.conv2d(x, layer.weight, None, stride, 1)
+    assert type(ours.grad_fn) is not type(theirs.grad_fn)
+    assert ours.is_contiguous(memory_format=torch.channels_last)
+    found, expected = ((y, *torch.autograd.grad(y.square().sum(), (x, layer.weight))) for y in (ours, theirs))
+    torch.testing.assert_close(found, expected, rtol=1e-12, atol=1e-11)
