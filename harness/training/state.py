@@ -64,6 +64,12 @@ class State:
     def parameters(self) -> list[nn.Parameter]:
         return [parameter for module in self.trained for parameter in module.parameters()]
 
+    def join_views(self) -> None:
+        """From now on, pass both views through each network in a single batch, each with its own statistics."""
+        self.views_together = True
+        for network in self.networks:
+            norm.set_views(network, 2)
+
     def state_dict(self) -> dict[str, Any]:
         return {
             "networks": [module.state_dict() for module in self.networks],
@@ -146,6 +152,8 @@ def build_state(spec: Pretrain, device: torch.device, ranks: Ranks) -> State:
     for module in state.networks:
         module.train()
         norm.set_group(module, ranks.group)
+    if ranks.group is not None:  # each layer then sends the statistics of both views in one message
+        state.join_views()
     return state
 
 

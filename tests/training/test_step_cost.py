@@ -16,9 +16,12 @@ from harness.launch.machines import machine_named
 from tests.support import CHECKOUT
 
 pytestmark = pytest.mark.timeout(900)
-# Number of GPU kernels in a BYOL update with the first version of the training loop, on 1 GPU and on 8 GPUs that share
+# Kernels and gigabytes of a BYOL update with the first version of the training loop, on 1 GPU and on 8 GPUs that share
 # batch-norm statistics (ResNet-50, 256 images per GPU, bfloat16).
-ONCE_EAGER = {1: 3670, 8: 12_529}
+ONCE_EAGER = {1: (3670, 346), 8: (12_529, 1064)}
+# Each batch norm needs one collective for both views: 55 in the forward pass, 55 in the backward pass, and 54 in the
+# target network. The exchange of gradients needs up to 8 more collectives.
+COLLECTIVES = {1: 0, 8: 55 + 54 + 55 + 8}
 
 
 def reckoned(*options: str) -> dict[str, Any]:
@@ -37,9 +40,7 @@ def test_cost_of_a_compiled_update(gpus: int) -> None:
     found = reckoned("--gpus", str(gpus))
     assert found["kernels"] <= 1600
     assert found["gigabytes"] <= 300
-    # Each batch norm needs one collective for both views: 55 in the forward pass, 55 in the backward pass, and 54 in
-    # the target network. The exchange of gradients needs up to 8 more collectives.
-    assert found["collectives"] <= (55 + 54 + 55 + 8 if gpus > 1 else 0)
+    assert found["collectives"] <= COLLECTIVES[gpus]
 
 
 @pytest.mark.long
@@ -64,8 +65,11 @@ def test_the_benchmark_knows_the_traffic(encoder: str, size: int, profile: str) 
 @pytest.mark.long
 @pytest.mark.parametrize("gpus", ONCE_EAGER)
 def test_cost_of_an_uncompiled_update(gpus: int) -> None:
-    """Check that an uncompiled update launches no more kernels than the first version of the training loop did."""
-    assert reckoned("--eager", "--gpus", str(gpus))["kernels"] <= ONCE_EAGER[gpus]
+    """Check that an uncompiled update costs no more than the first version of the training loop did."""
+    found, (kernels, gigabytes) = reckoned("--eager", "--gpus", str(gpus)), ONCE_EAGER[gpus]
+    assert found["kernels"] <= kernels
+    assert found["gigabytes"] <= gigabytes
+    assert found["collectives"] <= COLLECTIVES[gpus]
 
 
 def test_overlapping_kernels_count_once() -> None:

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from harness.config.specs.pretraining import Precision, Pretrain
-from harness.models.norm import BatchNorm, set_views
+from harness.models.norm import BatchNorm
 from harness.models.resnet import recompute
 from harness.training.gpu.compiled_networks import compile_networks
 from harness.training.gpu.precision import networks_precision
@@ -211,9 +211,9 @@ class Ours:
         if "compiled" in way:  # the compiler traces the networks as for a GPU, but generates no kernels
             compile_networks(state, backend="eager")
         elif way == "together":
-            state.views_together = True
-            for network in state.networks:
-                set_views(network, 2)
+            state.join_views()
+        elif way == "kernels":
+            compile_networks(state)
         for weight in state.parameters():
             state.optimizer.state[weight]["momentum"] = torch.zeros_like(weight)
         self._views = [view.to(state.dtype) for view in noise(batch * UPDATES)]
@@ -290,6 +290,13 @@ def test_every_variant_on_one_process(way: str, statistics: int) -> None:
     """Check that every variant of the update gives the reference's final state, up to rounding errors of 50 updates."""
     expected = reference(statistics)[0]
     torch.testing.assert_close(after_all(way, statistics), expected, rtol=TOLERANCE, atol=TOLERANCE)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_generated_kernels() -> None:
+    """Check the update with the whole compiler that GPUs use, which here generates its kernels in C++."""
+    torch.testing.assert_close(after_all("kernels", BATCH), reference(BATCH)[0], rtol=TOLERANCE, atol=TOLERANCE)
 
 
 @variants(["together", *ENDS], quick="together")

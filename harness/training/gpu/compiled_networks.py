@@ -19,7 +19,7 @@ from torch.nn import functional as F
 from harness.config.specs.pretraining import Precision
 from harness.core.devices import compiles_kernels, missing_compiler
 from harness.models.byol_networks import MLP
-from harness.models.norm import norms, set_views
+from harness.models.norm import norms
 from harness.models.resnet import Basic, Bottleneck, ResNet, Stem
 from harness.training.gpu.precision import networks_precision
 from harness.training.process_group import from_all_ranks, from_rank_0
@@ -53,9 +53,8 @@ def compile_networks(state: State | SupervisedState, backend: Backend = "inducto
     In self-supervised pretraining, the compiled networks process both views of an image in one batch.
     """
     if isinstance(state, State):
-        state.views_together = True
+        state.join_views()
     for network in state.networks:
-        set_views(network, 2 if isinstance(state, State) else 1)
         _compile_blocks(network, backend)
 
 
