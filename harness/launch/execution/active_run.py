@@ -203,8 +203,10 @@ def _started(spec: Run, key: str, context: RunContext, before: Record | None) ->
 def _environment(context: RunContext, world: int) -> dict[str, object]:
     """Return the properties of this machine that may affect a run's speed, or the last digits of its results."""
     device = torch.device(context.device)
-    share = {"gpu_share": context.gpu_share} if is_accelerator(device) else {}
-    return share | {
+    gpu = {"gpu_share": context.gpu_share} if is_accelerator(device) else {}
+    if device.type == "cuda":
+        gpu["cudnn"] = torch.backends.cudnn.version()  # type: ignore[no-untyped-call]
+    return gpu | {
         "python": platform.python_version(),
         "torch": torch.__version__,
         "machine": platform.machine(),

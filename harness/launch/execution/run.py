@@ -133,14 +133,15 @@ def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
     if run.context.recomputes:
         recompute(task.state.networks)
     task.prove_feed(run.observer.note)
-    compile_where_proven(task, run.record.key, run.runs, run.ranks.device, run.observer.note)
+    compiled = compile_where_proven(task, run.record.key, run.runs, run.ranks.device, run.observer.note)
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / "encoder.safetensors")
     results = task.results()
     if isinstance(task, Supervised):
         results |= own_accuracy(task, Scorer(run.dataset, spec.data.image_size, run.ranks))
-    return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost)
+    environment = run.record.environment | {"compiled": compiled}
+    return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost, environment=environment)
 
 
 def _fail(attempt: Attempt, error: Exception, trace: str) -> None:

@@ -11,8 +11,8 @@ from __future__ import annotations
 import hashlib
 import json
 import time
-from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 
 import torch
@@ -24,9 +24,15 @@ from harness.core.devices import device_name
 from harness.core.file_io import write_json
 from harness.models.norm import norms
 from harness.tracking.record import UPDATE_CHECKS, Runs
-from harness.training.gpu.compiled_networks import TOLERANCES, Backend, all_ranks_compile, compile_networks
+from harness.training.gpu.compiled_networks import (
+    TOLERANCES,
+    Backend,
+    all_ranks_compile,
+    compile_networks,
+    damp_residuals,
+)
 from harness.training.pretraining import Pretraining
-from harness.training.process_group import from_rank_0, world_and_rank
+from harness.training.process_group import from_all_ranks, from_rank_0, world_and_rank
 from harness.training.state import State, SupervisedState, copied
 from harness.training.supervised import Supervised
 
@@ -34,6 +40,8 @@ UPDATES = 4
 # The difference between the results of a compiled and a plain update is divided by the change that the update makes.
 # If an update changes almost nothing, the difference is divided by LEAST_ROUNDINGS times the rounding error instead.
 LEAST_ROUNDINGS = 100
+# Rounding errors have random directions, so they mostly cancel in sums. These quantities get a part of the tolerance.
+SUMS, SUMS_SHARE = ("loss", "length of the gradient", "running statistics"), 0.2
 
 # a function of a training's state and the number of the update; it executes the update and returns the loss
 Update = Callable[[State | SupervisedState, int], Tensor]
@@ -50,6 +58,7 @@ class UpdateCheck:
 
     loss_difference: float
     gradient_difference: float
+    length_difference: float
     statistics_difference: float
     target_difference: float
     plain_update_s: float
@@ -57,7 +66,8 @@ class UpdateCheck:
 
     def agrees(self, precision: Precision) -> bool:
         """Return whether compiled and plain updates give similar enough results; a difference of NaN is too large."""
-        return all(off <= TOLERANCES[precision] for off in self.differences.values())
+        limit = TOLERANCES[precision]
+        return all(off <= limit * (SUMS_SHARE if name in SUMS else 1) for name, off in self.differences.items())
 
     @property
     def differences(self) -> dict[str, float]:
@@ -65,6 +75,7 @@ class UpdateCheck:
         return {
             "loss": self.loss_difference,
             "gradient": self.gradient_difference,
+            "length of the gradient": self.length_difference,
             "running statistics": self.statistics_difference,
             "target network": self.target_difference,
         }
@@ -77,28 +88,23 @@ def compile_where_proven(
     device: torch.device,
     note: Callable[[str], None],
     backend: Backend = "inductor",
-) -> None:
+) -> bool:
     """Compile the networks of a training if trial updates show that compiled code gives the same numbers and is faster.
 
     The trial's result is stored in the folder UPDATE_CHECKS, under a hash of everything that the kernels depend on, and
-    reused by later runs. Nothing is compiled if a rank's device cannot compile kernels.
+    reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the networks
+    are compiled.
     """
     if not all_ranks_compile(device, note):
-        return
+        return False
     facts = _facts(task, device)
     digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
     path = runs.path.parent / UPDATE_CHECKS / f"{digest}.json"
     found = from_rank_0(lambda: _known(path))
     if found is None:
-        own = None
-        try:
-            own = compare(task.state, task.trial_update, backend)
-        except Exception as error:  # the compiler may fail in many ways, and memory may be too small
-            reason = str(error).partition("\n")[0]
-            note(f"updates are not compiled, because a trial failed ({type(error).__name__}: {reason})")
-        found = from_rank_0(lambda: own)  # all processes must make the same decision
+        found = _trial(task, note, backend)
         if found is None:
-            return
+            return False
         if world_and_rank()[1] == 0:
             told = {"facts": facts, "run": key, "updates": task.total, "found": asdict(found)}
             # `harness plan` reads the entry "agrees"
@@ -108,6 +114,24 @@ def compile_where_proven(
         note(f"updates are not compiled, because compiled ones differ from plain torch (relative: {off}): {path}")
     elif found.compiled_update_s < found.plain_update_s:
         compile_networks(task.state, backend)
+        return True
+    return False
+
+
+def _trial(task: Pretraining | Supervised, note: Callable[[str], None], backend: Backend) -> UpdateCheck | None:
+    """Compare updates on all ranks; return the worst of their results, or None if the trial has failed on any rank."""
+    own: UpdateCheck | str
+    try:
+        own = compare(task.state, task.trial_update, backend)
+    except Exception as error:  # the compiler may fail in many ways, and memory may be too small
+        own = f"{type(error).__name__}: {error}".partition("\n")[0]
+    found = from_all_ranks(own)
+    if reasons := [one for one in found if isinstance(one, str)]:
+        note(f"updates are not compiled, because a trial failed ({reasons[0]})")
+        return None
+    return UpdateCheck(
+        **{part.name: _worst([getattr(one, part.name) for one in found]) for part in fields(UpdateCheck)}
+    )
 
 
 def _facts(task: Pretraining | Supervised, device: torch.device) -> dict[str, object]:
@@ -144,21 +168,24 @@ def compare(state: State | SupervisedState, make: Update, backend: Backend = "in
     plain = copied(state)
     rows = []
     for number in range(UPDATES):
+        damp_residuals(plain.networks)
         fast = copied(plain)
         compile_networks(fast, backend)
         statistics, target = _statistics(plain), _target(plain)
         (fast_loss, fast_s), (plain_loss, plain_s) = _timed(make, fast, number), _timed(make, plain, number)
         differences = (
-            abs(fast_loss - plain_loss) / max(abs(plain_loss), 1e-6),
+            abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss is a difference that can be 0
             _distance(_gradient(fast), _gradient(plain)),
+            _distance(_gradient(fast).norm(), _gradient(plain).norm()),
             _change_distance(_statistics(fast), _statistics(plain), statistics),
             _change_distance(_target(fast), _target(plain), target),
         )
         rows.append((*differences, plain_s, fast_s))
-    losses, gradients, moved_statistics, moved_targets, plain_times, fast_times = zip(*rows, strict=True)
+    losses, gradients, lengths, moved_statistics, moved_targets, plain_times, fast_times = zip(*rows, strict=True)
     return UpdateCheck(
         loss_difference=_worst(losses),
         gradient_difference=_worst(gradients),
+        length_difference=_worst(lengths),
         statistics_difference=_worst(moved_statistics),
         target_difference=_worst(moved_targets),
         plain_update_s=min(plain_times),
@@ -203,6 +230,6 @@ def _distance(one: Tensor, other: Tensor) -> float:
     return float((one - other).norm() / other.norm().clamp_min(torch.finfo(other.dtype).tiny))
 
 
-def _worst(differences: tuple[float, ...]) -> float:
+def _worst(differences: Sequence[float]) -> float:
     """Return the largest difference; if any difference is NaN, return NaN, which the built-in `max` may miss."""
     return float(torch.tensor(differences, dtype=torch.float64).max())

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import copy
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import torch
@@ -22,7 +22,7 @@ from harness.models.byol_networks import MLP
 from harness.models.norm import norms
 from harness.models.resnet import Basic, Bottleneck, ResNet, Stem
 from harness.training.gpu.precision import networks_precision
-from harness.training.process_group import from_all_ranks, from_rank_0
+from harness.training.process_group import from_all_ranks
 from harness.training.state import State, SupervisedState
 
 Backend = str | Callable[..., Any]  # the type of the argument `backend` of torch.compile
@@ -33,6 +33,7 @@ VARIANTS = 128
 # The largest differences that rounding may cause between two computations of the same gradient or representation.
 # Each difference is relative to the length of the gradient; a wrong gradient differs by about its whole length.
 TOLERANCES: dict[Precision, float] = {"float64": 1e-9, "float32": 1e-2, "tf32": 0.2, "bfloat16": 0.5}
+DAMPED_SCALE = 0.1
 
 
 def all_ranks_compile(device: torch.device, note: Callable[[str], None]) -> bool:
@@ -45,6 +46,18 @@ def all_ranks_compile(device: torch.device, note: Callable[[str], None]) -> bool
     if reasons:
         note(reasons[0])
     return not reasons and compiles_kernels(device)
+
+
+@torch.no_grad()
+def damp_residuals(networks: Iterable[nn.Module]) -> None:
+    """Limit the scale of each residual block's last norm, in copies of networks whose gradients are to be compared.
+
+    A deep ResNet with its initial weights amplifies rounding errors so much that two correct gradients in bfloat16 have
+    almost nothing in common. With small residuals, the same kernels give gradients that can be compared.
+    """
+    for block in (module for network in networks for module in network.modules()):
+        if isinstance(block, Basic | Bottleneck):
+            (block.bn2 if isinstance(block, Basic) else block.bn3).weight.clamp_(-DAMPED_SCALE, DAMPED_SCALE)
 
 
 def compile_networks(state: State | SupervisedState, backend: Backend = "inductor") -> None:
@@ -83,10 +96,11 @@ def compile_trained(network: nn.Module, view: Tensor, precision: Precision, back
     # process groups cannot be copied, so the copies of the network use the original groups
     groups = {id(layer.group): layer.group for layer in norms(network)}
     slow, fast = copy.deepcopy(network, dict(groups)), copy.deepcopy(network, dict(groups))
+    damp_residuals([slow, fast])
     _compile_blocks(fast, backend)
     learned = _gradient(slow, view, precision)
     own = _fault(learned, lambda: _gradient(fast, view, precision), precision)
-    fault = from_rank_0(lambda: own)  # all processes must make the same decision
+    fault = next(filter(None, from_all_ranks(own)), None)  # all processes must make the same decision
     if fault is None:
         _compile_blocks(network, backend)
     else:

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 import torch
@@ -54,6 +54,7 @@ def checked(gradient: float, plain_s: float, compiled_s: float) -> UpdateCheck:
     return UpdateCheck(
         loss_difference=0.0,
         gradient_difference=gradient,
+        length_difference=0.0,
         statistics_difference=0.0,
         target_difference=0.0,
         plain_update_s=plain_s,
@@ -87,6 +88,16 @@ def _without_compiler_on_rank_1(rank: int, runs: Runs) -> tuple[list[str], bool]
 def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
     """Check that if one rank has no compiler, no rank compiles, and every rank notes the reason."""
     assert on_two_ranks(_without_compiler_on_rank_1, Runs(tmp_path / "runs")) == [(["there is no gcc"], False)] * 2
+
+
+def _wrong_on_rank_1(rank: int) -> UpdateCheck | None:
+    with patch.object(update_check, "compare", return_value=checked(float(rank), 2.0, 1.0)):
+        return update_check._trial(Mock(), pytest.fail, "eager")
+
+
+def test_the_worst_rank_decides() -> None:
+    """Check that a wrong result counts on all ranks, even if the first rank has a correct one."""
+    assert on_two_ranks(_wrong_on_rank_1) == [checked(1.0, 2.0, 1.0)] * 2
 
 
 def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining | Supervised, tmp_path: Path) -> None:
@@ -126,8 +137,8 @@ def test_the_result_of_the_trial_applies_to_later_runs(
     for known in (lambda *_: found, None):
         monkeypatch.setattr(update_check, "compare", known)
         notes: list[str] = []
-        compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, notes.append, backend="eager")
-        assert compiled(task) == uses
+        used = compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, notes.append, backend="eager")
+        assert compiled(task) == used == uses
         assert [text in note for text, note in zip(says, notes, strict=True)] == [True] * len(says)
 
 

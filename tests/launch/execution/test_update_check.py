@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from torch import Tensor
 from harness.launch.execution import update_check
 from harness.launch.execution.update_check import UpdateCheck, compare
 from harness.models.byol_networks import MLP
-from harness.models.norm import norms, set_views
+from harness.models.norm import norms
 from harness.training.gpu import compiled_networks
 from harness.training.gpu.compiled_networks import TOLERANCES
 from harness.training.process_group import Ranks
@@ -74,9 +75,7 @@ def test_a_compiler_with_wrong_results_is_detected(monkeypatch: pytest.MonkeyPat
 
 def views_together(state: State, _backend: object) -> None:
     """Let the networks process both views in one batch, as compiled networks do, but compile nothing."""
-    state.views_together = True
-    for network in state.networks:
-        set_views(network, 2)
+    state.join_views()
 
 
 def lose_statistics(state: State) -> None:
@@ -106,3 +105,37 @@ def test_wrong_statistics_and_target_weights_are_detected(monkeypatch: pytest.Mo
         "running statistics",
         "target network",
     ]
+
+
+def test_a_gradient_of_the_wrong_length_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a gradient that is a fifth too short is found, although rounding may turn it by more than that."""
+    monkeypatch.setattr(update_check, "UPDATES", 1)
+    monkeypatch.setattr(update_check, "compile_networks", views_together)
+    found, _ = checked("eager", "float32", lambda state: [one.grad.mul_(0.8) for one in state.parameters()])
+    assert found.gradient_difference < TOLERANCES["bfloat16"]
+    assert not found.agrees("bfloat16")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("damped", [True, False])
+def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the paper's network passes in bfloat16 if only its rounding differs, thanks to smaller residuals.
+
+    Compiled kernels do not round their intermediate results. An update in float32 takes their place here.
+    """
+    monkeypatch.setattr(update_check, "compile_networks", views_together)
+    if not damped:
+        monkeypatch.setattr(update_check, "damp_residuals", lambda _: None)
+        monkeypatch.setattr(update_check, "UPDATES", 1)
+    spec, ranks = pretrain(BYOL, update=16, statistics=16), Ranks.join(16, 16)
+    spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
+
+    def make(state: Any, number: int) -> Tensor:
+        plan = Plan(replace(spec, precision="float32" if state.views_together else "bfloat16"), IMAGES)
+        views = torch.randn(2, 16, 3, 64, 64, generator=torch.Generator().manual_seed(number))
+        return update(state, plan, plan.total // 2, [views.unbind()], ranks)[0]
+
+    found = compare(build_state(spec, CPU, ranks), make)
+    print(found.differences)
+    assert found.agrees("bfloat16") == damped
