@@ -116,8 +116,9 @@ bench-step: .venv/bench/ready ## compare the speed of an update with lightly's a
 bench-memory: .venv/ready ## check that memory use stays constant over five epochs of 100,000 images
 	@.venv/bin/python bench/memory.py
 
-bench-report: .venv/ready ## measure how long reports take with 10,000 runs: HOME_OF_RUNS=a folder for them
-	@.venv/bin/python bench/report.py --strict $(if $(HOME_OF_RUNS),--home $(HOME_OF_RUNS))
+bench-report: .venv/ready ## measure how long reports take with 10,000 runs [HOME_OF_RUNS=FOLDER] [SERVER=1] [JSON=FILE]
+	@.venv/bin/python -m bench.report $(if $(SERVER),--server,--strict) $(if $(HOME_OF_RUNS),--home $(HOME_OF_RUNS)) \
+	  $(if $(JSON),--json $(JSON))
 
 bench-linear: .venv/ready ## measure the time that linear evaluations save by sharing a pass over the images
 	@.venv/bin/python bench/linear.py --strict

@@ -34,19 +34,20 @@ CURVE = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rat
 
 @dataclass(frozen=True)
 class Goal:
-    """A report that is measured, with the longest time it may take."""
+    """A command that is measured, with the longest time it may take if MLflow's database is a local file."""
 
     name: str
-    table: str
+    command: str
     seconds: float
     forget: bool = False  # whether the files of runs and MLflow are removed from the page cache first
 
 
 GOALS = (
-    Goal("everything, cold", "tables", 40.0, forget=True),
-    Goal("everything, warm", "tables", 10.0),
-    Goal("one table, cold", "table5b", 5.0, forget=True),
-    Goal("one table, warm", "table5b", 5.0),
+    Goal("everything, cold", "report tables", 40.0, forget=True),
+    Goal("everything, warm", "report tables", 10.0),
+    Goal("one table, cold", "report table5b", 5.0, forget=True),
+    Goal("one table, warm", "report table5b", 5.0),
+    Goal("sync with nothing to send", "sync", 40.0),
 )
 MEMORY_GB = 2.0
 
@@ -66,7 +67,7 @@ def records(number: int) -> Iterator[Record]:
     while len(made) < number:
         key = hashlib.sha256(str(len(made)).encode()).hexdigest()[:16]
         made.add(key)
-        yield _record(key, "pretrain", {**spare, "seed": len(made)}, CURVE[:1])
+        yield _record(key, "pretrain", {**spare, "recipe_version": len(made)}, CURVE[:1])
 
 
 def _specs(expansion: Expansion) -> dict[str, tuple[dict[str, object], str]]:
@@ -124,11 +125,11 @@ def forget(home: Path) -> None:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def report(table: str, profile: str, home: Path, root: Path, uri: str) -> tuple[float, float, float]:
-    """Run `harness report`; return its wall time and CPU time in seconds, and its peak memory in GB."""
+def timed(words: str, profile: str, home: Path, root: Path, uri: str) -> tuple[float, float, float]:
+    """Run a command of `harness`; return its wall time and CPU time in seconds, and its peak memory in GB."""
     environment = {**os.environ, "HARNESS_HOME": str(home), "HARNESS_ROOT": str(root), "MLFLOW_TRACKING_URI": uri}
     started = time.monotonic()
-    command = [sys.executable, "-m", "harness", "report", table, "--profile", profile]
+    command = [sys.executable, "-m", "harness", *words.split(), *(("--profile", profile) if words != "sync" else ())]
     process = subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL)
     _, code, used = os.wait4(process.pid, 0)
     if code:
@@ -147,7 +148,7 @@ def digest(root: Path) -> str:
 
 
 def main() -> int:
-    """Create the runs if they do not exist yet, measure four reports, and compare their times with the limits."""
+    """Create the runs if they do not exist yet, measure the commands, and compare their times with the limits."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=10_000)
     parser.add_argument("--points", type=int, default=20, help="points in each run's curves (default: %(default)s)")
@@ -155,8 +156,9 @@ def main() -> int:
     parser.add_argument("--home", type=Path, help="create the runs in this folder, or use those that it contains")
     parser.add_argument("--server", action="store_true", help="use an MLflow server; needs `python -m bench.report`")
     parser.add_argument("--strict", action="store_true", help="exit with 1 if a report exceeds a limit")
+    parser.add_argument("--json", type=Path, help="also write the results to this file")
     chosen = parser.parse_args()
-    missed = 0
+    missed, found = 0, {}
     with ExitStack() as stack:
         scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-report-"))
         home, root = chosen.home or Path(scratch) / "home", Path(scratch) / "root"
@@ -174,7 +176,8 @@ def main() -> int:
         for goal in GOALS:
             if goal.forget:
                 forget(home)
-            seconds, busy, memory = report(goal.table, chosen.profile, home.resolve(), root, uri)
+            seconds, busy, memory = timed(goal.command, chosen.profile, home.resolve(), root, uri)
+            found[goal.name] = {"wall_s": seconds, "cpu_s": busy, "memory_gb": memory}
             passed = seconds < goal.seconds and memory < MEMORY_GB
             missed += not passed
             built.add(digest(root))
@@ -185,6 +188,8 @@ def main() -> int:
             )
         missed += len(built) > 1
         print(f"the files built are {'the same each time' if len(built) == 1 else 'NOT the same each time'}")
+    if chosen.json:
+        chosen.json.write_text(json.dumps(found, indent=1))
     return int(chosen.strict and missed > 0)
 
 

@@ -1,8 +1,8 @@
 """Measure a sweep of thousands of short runs, to find out what the harness adds to the time of the runs.
 
-The sweep, its scheduler, Ray Tune and all files are those of a real sweep. Only the training is left out: each run
-begins as usual, waits for some seconds, and writes its final record. Ray is told that this machine has as many cores as
-`--places` says, so that this number of runs is executed at once.
+The sweep, its scheduler, Ray Tune, MLflow and all files are those of a real sweep. Only the training is left out: each
+run begins as usual, waits for some seconds, and writes its final record. Ray is told that this machine has as many
+cores as `--places` says, so that this number of runs is executed at once.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
+from harness.commands.run import _sweep
 from harness.config.expansion.expand import expand
 from harness.core.parallel_map import cores
 from harness.launch.context import RunContext
@@ -113,10 +114,8 @@ def planned(runs: Runs, number: int) -> Plan:
 
 def swept(site: Site, number: int) -> list[Record]:
     """Execute the first `number` runs, without those already finished; return the new records, the earliest first."""
-    from harness.launch.scheduling.sweep import sweep  # noqa: PLC0415  # takes seconds to import
-
     plan = planned(site.runs, number)
-    sweep(plan, site, print)
+    _sweep(plan, site)
     records = [record for run in plan.missing if (record := site.runs.read(run.key))]
     return sorted(records, key=lambda record: record.started_unix_s)
 
@@ -139,7 +138,9 @@ def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
         mock.patch.object(sweep, "_trial", waiting(seconds)),
         mock.patch.object(ray_cluster, "cores", return_value=places),
     ):
-        site = Site(home=Path(folder), data=Path(folder), tracking_uri="", threads=1, workers=1)
+        site = Site(
+            home=Path(folder), data=Path(folder), tracking_uri=f"sqlite:///{folder}/mlflow.db", threads=1, workers=1
+        )
         busy, began_unix_s = time.process_time(), time.time()
         with measured(site.home) as samples:
             records = swept(site, runs)

@@ -96,10 +96,9 @@ def _sweep(plan: Plan, site: Site) -> Outcome:
     shared = f", {plan.shared} shared" if plan.shared else ""
     done = len(plan.runs) - len(plan.missing)
     say(f"{len(plan.missing)} runs to do, {done} done{shared}; results in {site.home}")
-    store = open_store(site)
-    labels = plan.labels()
-    with Syncer(site.runs, store, [run.key for run in plan.runs], labels, warn):
-        return sweep(plan, site, say)
+    begun: set[str] = set()
+    with Syncer(site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), warn):
+        return sweep(plan, site, say, begun=begun)
 
 
 def _records(plan: Plan, site: Site) -> dict[str, Record]:

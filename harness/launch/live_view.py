@@ -25,7 +25,7 @@ PLAIN_SECONDS = 20.0
 # because compiling or scoring a network can take several minutes.
 STUCK_UPDATES, STUCK_SECONDS = 100, 900.0
 # number of runs whose state is read from shared storage at each refresh; each run takes about eight file operations
-READ_AT_ONCE = 10
+READ_AT_ONCE = 8
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import bisect
 import logging
 import math
 import os
@@ -84,10 +85,15 @@ class MlflowStore:
             return self._experiment
 
     def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, Stored]:
-        """Search for each run separately, because a search accepts only one key; for many keys, list all runs."""
+        """Find runs by their start times, because a search accepts only one key, but a range of times.
+
+        Without start times, search for each key separately, or list all runs if there are many keys.
+        """
         requested, began = list(keys), began or {}
         with self._speaking() as client:
-            if len(requested) < MANY:
+            if began.keys() >= set(requested):
+                found = self._started_at(client, sorted({round(began[key] * 1000) for key in requested}))
+            elif len(requested) < MANY:
                 with ThreadPoolExecutor(SEARCHES) as pool:
                     searches = pool.map(lambda key: self._runs(client, key, began.get(key)), requested)
                     found = dict(zip(requested, searches, strict=True))
@@ -167,6 +173,27 @@ class MlflowStore:
             if other is not run:
                 client.delete_run(other.info.run_id)
         return run
+
+    def _started_at(self, client: Any, times_unix_ms: list[int]) -> dict[str, list[Run]]:
+        """Return, by key, all runs that started at one of the sorted times.
+
+        The runs of a sweep follow each other, so one search usually finds a whole page of them. Each search begins at
+        the first time that is still open. If a page contains mostly other runs, the next page is smaller.
+        """
+        found: dict[str, list[Run]] = {}
+        requested, first, size = set(times_unix_ms), 0, min(PAGE, 2 * len(times_unix_ms))
+        while first < len(times_unix_ms):
+            earliest, latest = times_unix_ms[first], times_unix_ms[-1]
+            condition = f"attributes.start_time >= {earliest} AND attributes.start_time <= {latest}"
+            page = client.search_runs([self._experiment], condition, max_results=size, order_by=list(OLDEST))
+            # more runs may have the same start time as the last one of a full page
+            end = page[-1].info.start_time if len(page) == size else math.inf
+            own = [run for run in page if run.info.start_time in requested and run.info.start_time < end]
+            for run in own:
+                found.setdefault(run.data.tags.get(mlflow_schema.KEY), []).append(run)
+            first = bisect.bisect_left(times_unix_ms, end)
+            size = 2 * size if end == earliest else min(PAGE, 2 * len(own) + 2)
+        return found
 
     def _listed(self, client: Any, requested: set[str]) -> dict[str, list[Run]]:
         """Return the runs of each requested key, by listing all runs page by page."""

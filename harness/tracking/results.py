@@ -12,7 +12,7 @@ import hashlib
 import json
 import math
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -73,13 +73,14 @@ class Live:
     """Reads results from MLflow and from the folder of runs.
 
     Each run is looked up only once, so that a report never mixes earlier and later results of the same run. Only runs
-    with a record in the folder `runs` are found; if `runs` is None, all runs in MLflow are found.
+    with a record in the folder `runs` are found; if `runs` is None, all runs in MLflow are found. `known` contains the
+    runs that have just been looked up.
     """
 
-    def __init__(self, store: Store, runs: Runs | None) -> None:
+    def __init__(self, store: Store, runs: Runs | None, known: Mapping[str, Stored] | None = None) -> None:
         self._store = store
         self._runs = runs
-        self._seen: dict[str, Stored | None] = {}
+        self._seen: dict[str, Stored | None] = dict(known or {})
 
     @property
     def uri(self) -> str:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from harness.tracking.metric_log import MetricLog
+from harness.tracking.metric_log import MetricLog, Point
 from harness.tracking.mlflow_schema import NAME
-from harness.tracking.record import STOPPED_EARLY, RecordError, Runs
-from harness.tracking.store import Store, StoreError
+from harness.tracking.record import FINISHED, STOPPED_EARLY, Record, RecordError, Runs
+from harness.tracking.store import Store, Stored, StoreError
 
 FORM = 4  # increase this number when MLflow should store other data, so that every run is sent again
+AT_ONCE = 16  # how many runs a sweep sends at a time; each takes about 15 file operations
 
 
 def _stamp(runs: Runs, key: str) -> str:
@@ -36,6 +37,14 @@ def _joined(key: str, known: Mapping[str, str], own: Mapping[str, str]) -> dict[
     return joined
 
 
+def _as_sent(record: Record, points: list[Point], stamp: str) -> Record:
+    """Return a record with its held-out score among the results, and with an end if a search has stopped its run."""
+    if stamp.endswith(STOPPED_EARLY) and record.state == "running" and points:
+        stopped = f"stopped at update {points[-1].step} by a search"
+        return record.ended("running", points[-1].time_unix_ms / 1000, error=stopped)
+    return replace(record, results={**record.held_out, **record.results})
+
+
 def sync(
     runs: Runs,
     store: Store,
@@ -43,6 +52,7 @@ def sync(
     labels: Mapping[str, Mapping[str, str]] | None = None,
     warn: Callable[[str], None] = print,
     rebuild: bool = False,
+    unchanged: dict[str, Stored] | None = None,
 ) -> list[str]:
     """Send every run that has a new record, new metrics or new labels, and return the keys of these runs.
 
@@ -54,6 +64,7 @@ def sync(
         warn: a function that is called with a message for every record or log of metrics that cannot be read. Runs with
             unreadable files are skipped.
         rebuild: whether to remove every run from MLflow first and to send it again.
+        unchanged: gets the runs that were up to date in MLflow, so that a report need not ask again.
 
     """
     began = runs.began(keys, warn)
@@ -67,6 +78,8 @@ def sync(
                 if not own.items() <= stored[key].labels.items():
                     store.label(stored[key], own)
                     changed.append(key)
+                elif unchanged is not None:
+                    unchanged[key] = stored[key]
                 continue
             mended.append(key)
         try:
@@ -79,12 +92,9 @@ def sync(
             warn(f"{runs.folder(key)} cannot be read at the moment ({error.strerror}); its run is left out")
             continue
         assert record is not None, "the file of the record existed a moment ago"
-        if stamp.endswith(STOPPED_EARLY) and record.state == "running" and points:
-            stopped = f"stopped at update {points[-1].step} by a search"
-            record = record.ended("running", points[-1].time_unix_ms / 1000, error=stopped)
         if rebuild:
             store.forget(record)
-        store.put(replace(record, results={**record.held_out, **record.results}), points, stamp, own, forgotten)
+        store.put(_as_sent(record, points, stamp), points, stamp, own, forgotten)
         changed.append(key)
     if mended:
         warn(f"MLflow differed from the records of {', '.join(mended)}; it has been corrected")
@@ -95,12 +105,16 @@ def sync(
 class Syncer:
     """Copies new results to MLflow in the background during a sweep.
 
+    Only runs that can have changed are read: those whose keys are in `begun`, until they have been sent with their end.
+    They take turns, so that shared storage gets few requests. The report after the sweep sends whatever is left.
+
     If MLflow does not answer, the user gets a single warning, and the results are sent later.
     """
 
     runs: Runs
     store: Store
     keys: list[str]
+    begun: Container[str]
     labels: Mapping[str, Mapping[str, str]]
     warn: Callable[[str], None]
     every_seconds: float = 10.0
@@ -123,11 +137,25 @@ class Syncer:
             self._said.add(line)
             self.warn(line)
 
+    def send(self) -> None:
+        """Send the runs whose turn it is."""
+        due = [key for key in self.keys if key in self.begun][:AT_ONCE]
+        going = [key for key in due if not self._has_ended(key)]  # read first, because a run may end while it is sent
+        sync(self.runs, self.store, due, self.labels, self._warn_once)
+        self.keys = [key for key in self.keys if key not in due] + going
+
+    def _has_ended(self, key: str) -> bool:
+        try:
+            record = self.runs.read(key)
+        except (OSError, RecordError):  # `sync` warns about this run
+            return False
+        return record is not None and record.state in FINISHED
+
     def _work(self) -> None:
         warned = False
         while not self._stop.wait(self.every_seconds):
             try:
-                sync(self.runs, self.store, self.keys, self.labels, self._warn_once)
+                self.send()
                 warned = False
             except StoreError as error:
                 if not warned:

@@ -31,7 +31,7 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
     """Return a function that makes sweeps call a given function instead of starting Ray."""
 
     def replace_by(act: Callable[[], None]) -> None:
-        def sweep(*_: object) -> SimpleNamespace:
+        def sweep(*_: object, **__: object) -> SimpleNamespace:
             act()
             return SimpleNamespace(failed=(), skipped=(), reasons={}, start_s=0.0, sweep_s=0.0)
 

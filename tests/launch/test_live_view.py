@@ -144,7 +144,7 @@ def test_the_view_reads_the_state_of_runs_from_disk(
 def test_each_look_reads_few_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each refresh reads only a few runs: first those of this sweep, and over time all others."""
     plan, read = planned(expand("5b", "laptop", seeds=20)), list[str]()
-    begun = {run.key for run in plan.runs[-20:]}
+    begun = {run.key for run in plan.runs[-2 * live_view.READ_AT_ONCE :]}
     board = Board(plan, runs, begun)
 
     def read_status(_runs: Runs, key: str, _spec: object) -> Status:

@@ -8,12 +8,14 @@ import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from harness.tracking.metric_log import MetricLog, Point
 from harness.tracking.record import STOPPED_EARLY, Record, Runs
-from harness.tracking.store import MemoryStore, StoreError
+from harness.tracking.results import Live
+from harness.tracking.store import MemoryStore, Stored, StoreError
 from harness.tracking.sync import sync
 from tests.support import CHECKOUT
 
@@ -333,3 +335,22 @@ def test_a_run_that_a_search_has_stopped(store: MlflowStore, uri: str, record: M
         (run,) = _runs(uri, key)
         seen.append((run.info.status, run.data.tags.get("harness.error")))
     assert seen == [("RUNNING", None), ("KILLED", "stopped at update 88 by a search"), ("RUNNING", None)]
+
+
+def test_runs_are_found_by_their_start_times(
+    store: MlflowStore, record: Make, runs: Runs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a report with nothing to send makes one search, and that pages miss no run, even with equal times."""
+    began = {f"d{number:015x}": 5_000.0 + start for number, start in enumerate((0, 1, 2, 2, 2, 2, 2, 3, 4, 5, 6, 7))}
+    for key, start in began.items():
+        runs.write(record(key, spec={}, started_unix_s=start))
+    sync(runs, store, began)
+    expected, known = store.find(began), dict[str, Stored]()
+    with patch.object(MlflowClient, "search_runs", autospec=True, side_effect=MlflowClient.search_runs) as search:
+        assert sync(runs, store, began, unchanged=known) == []
+        assert Live(store, runs, known).find(began) == expected
+    assert (search.call_count, len(expected)) == (1, len(began))
+    monkeypatch.setattr(mlflow_store, "PAGE", 3)
+    for step in (1, 2, 5, 11):
+        some = {**dict(list(began.items())[::step]), "absent": 5_002.5}
+        assert store.find(some, some) == {key: expected[key] for key in some if key in began}

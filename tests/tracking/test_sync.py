@@ -12,7 +12,7 @@ from harness.tracking.metric_log import MetricLog, Point
 from harness.tracking.mlflow_schema import NAME
 from harness.tracking.record import Record, Runs
 from harness.tracking.store import MemoryStore, Stored, StoreError
-from harness.tracking.sync import Syncer, sync
+from harness.tracking.sync import AT_ONCE, Syncer, sync
 
 Make = Callable[..., Record]
 A, B = "a" * 16, "b" * 16
@@ -151,7 +151,7 @@ def test_an_outage_is_reported_once(runs: Runs, record: Make) -> None:
     """Check that an outage of the store is reported once, that the sweep continues, and that all data arrives later."""
     store, said = Flaky(), []
     runs.write(record(A))
-    with Syncer(runs, store, [A], {A: {"table.5b": "byol"}}, said.append, every_seconds=0.01):
+    with Syncer(runs, store, [A], {A}, {A: {"table.5b": "byol"}}, said.append, every_seconds=0.01):
         assert all(store.asked.acquire(timeout=10) for _ in range(4))
         store.down = False
         assert all(store.asked.acquire(timeout=10) for _ in range(3))
@@ -166,7 +166,7 @@ def test_a_storage_error_does_not_stop_the_syncing(runs: Runs, record: Make) -> 
     """Check that a sweep continues to send results to the store after an error of a network file system."""
     store, said = Flaky(OSError(errno.ESTALE, "Stale file handle")), []
     runs.write(record(A))
-    with Syncer(runs, store, [A], {}, said.append, every_seconds=0.01):
+    with Syncer(runs, store, [A], {A}, {}, said.append, every_seconds=0.01):
         assert all(store.asked.acquire(timeout=10) for _ in range(2))
         store.down = False
         assert all(store.asked.acquire(timeout=10) for _ in range(3))
@@ -180,7 +180,7 @@ def test_a_damaged_record_does_not_stop_the_syncing(runs: Runs, record: Make) ->
     heard = threading.Event()
     runs.write(record(A))
     (runs.folder(A) / "record.json").write_text("{")
-    with Syncer(runs, store, [A], {}, lambda line: (said.append(line), heard.set()), every_seconds=0.01) as syncer:
+    with Syncer(runs, store, [A], {A}, {}, lambda line: (said.append(line), heard.set()), every_seconds=0.01) as syncer:
         assert heard.wait(10)
         runs.write(record(A))
         for _ in range(1000):
@@ -189,3 +189,20 @@ def test_a_damaged_record_does_not_stop_the_syncing(runs: Runs, record: Make) ->
             syncer._stop.wait(0.01)
     assert A in store.runs
     assert len(said) == 1
+
+
+def test_a_sweep_reads_only_what_can_have_changed(runs: Runs, record: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that begun runs take turns, and that runs are not read before they begin or after their end was sent."""
+    keys, store = [f"{number:016x}" for number in range(1000)], MemoryStore()
+    begun, read, base = keys[: 2 * AT_ONCE], set[str](), runs.base
+    for key in begun:
+        runs.write(record(key, state="running" if key == keys[0] else "done"))
+    monkeypatch.setattr(runs, "base", lambda key: read.add(key) or base(key))
+    syncer = Syncer(runs, store, keys, begun, {}, pytest.fail)
+    for expected in (begun[:AT_ONCE], begun[AT_ONCE:], begun[:1]):
+        read.clear()
+        syncer.send()
+        assert read == set(expected)
+    runs.write(record(keys[0]))
+    syncer.send()
+    assert {key: stored.state for key, stored in store.runs.items()} == dict.fromkeys(begun, "done")

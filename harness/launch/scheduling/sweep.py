@@ -53,11 +53,17 @@ REHEARSED_SILENCE_S = 300.0
 PENDING_TRIALS = 1000
 
 
-def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehearsed | None = None) -> Outcome:
+def sweep(
+    plan: Plan,
+    site: Site,
+    say: Callable[[str], None],
+    rehearsed: Rehearsed | None = None,
+    begun: set[str] | None = None,
+) -> Outcome:
     """Execute every missing run of the plan to its end; if this process dies, the progress of the runs is kept.
 
     With `rehearsed`, the plan contains short versions of the full runs, and each short run uses as many GPUs as its
-    full run will use.
+    full run will use. The key of each run is added to `begun` when the run begins.
 
     Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the sweep to end.
     """
@@ -98,6 +104,7 @@ def sweep(plan: Plan, site: Site, say: Callable[[str], None], rehearsed: Rehears
                 say,
                 partial(delete_features, site.runs, Path(scratch)),
             )
+            scheduler.begun = set() if begun is None else begun
             scheduler.searches = searches = searches_of(plan, site.runs, say) if rehearsed is None else []
             write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
             held.callback(Heartbeat(Path(scratch)).stop)
