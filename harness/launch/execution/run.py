@@ -13,7 +13,7 @@ import errno
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -28,7 +28,7 @@ from harness.evaluation.protocol.seal import ScoredTask, Seal
 from harness.evaluation.tasks.knn import online_knn
 from harness.launch.context import RunContext
 from harness.launch.execution.active_run import ActiveRun, load_encoder, start_run
-from harness.launch.execution.run_observer import never_requested
+from harness.launch.execution.run_observer import never_requested, read_progress
 from harness.launch.execution.update_check import compile_where_proven
 from harness.models.resnet import recompute
 from harness.objectives.own_method import OwnMethod
@@ -93,8 +93,9 @@ def _work(begun: Sequence[ActiveRun], context: RunContext) -> Record:
     """Execute all runs in `begun` to their end, and return the record of the first run."""
     ended: dict[str, Record] = {}
     try:
-        for one, record in _ends(begun, context):
-            ended[one.record.key] = one.end(record)
+        with _memory_explained(begun[0]):
+            for one, record in _ends(begun, context):
+                ended[one.record.key] = one.end(record)
     # the run continues later, and the process that finishes it will write the final record
     except (TakenOverError, Stopped):
         raise
@@ -105,6 +106,16 @@ def _work(begun: Sequence[ActiveRun], context: RunContext) -> Record:
                 _fail(one.attempt, _without_space(one.runs) if full else error, traceback.format_exc())
         raise
     return ended[begun[0].record.key]
+
+
+@contextmanager
+def _memory_explained(run: ActiveRun) -> Iterator[None]:
+    """Raise DeviceFullError if the GPU is full outside an update: in compilation, augmentation or scoring."""
+    try:
+        yield
+    except torch.OutOfMemoryError as error:
+        seen = read_progress(run.folder)
+        raise loop.DeviceFullError(seen.done if seen else 0, run.ranks) from error
 
 
 def _without_space(runs: Runs) -> DiskFullError:

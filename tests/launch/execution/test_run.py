@@ -8,6 +8,7 @@ import math
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -33,7 +34,7 @@ from harness.launch.execution.run import execute
 from harness.models.byol_networks import classifier
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, read_spec, write_spec
-from harness.training.loop import Stopped
+from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining
 from harness.training.process_group import Ranks
 from harness.training.state import build_state
@@ -61,7 +62,7 @@ def test_a_pretraining_and_its_evaluation(runs: Runs, place: RunContext, tiny: T
     assert record.flags == {"collapsed": False}
     assert record.cost["updates"] == 20
     assert record.cost["worker_s"] >= record.cost["first_update_s"] > 0
-    assert record.environment["world"] == 1
+    assert (record.environment["world"], record.environment["compiled"]) == (1, False)
     folder = runs.folder(record.key)
     assert [point.step for point in MetricLog(folder / "spool.jsonl").read()] == list(range(1, 21))
     assert not (folder / "checkpoints").exists(), "a finished run needs no checkpoints"
@@ -274,3 +275,13 @@ def test_a_diverged_run_is_recorded(runs: Runs, place: RunContext, tiny: Tiny, m
     assert "pretrain.loss" not in record.results
     assert record.cost["wall_s"] > 0
     assert not (runs.folder(key) / "encoder.safetensors").exists()
+
+
+def test_a_full_gpu_outside_an_update(
+    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a lack of GPU memory is explained even if it is the augmentation that meets it."""
+    monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))
+    monkeypatch.setattr(augment, "views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
+    with pytest.raises(DeviceFullError, match="needs more than the GPU's 80 GB"):
+        execute(write_spec(runs, tiny[0]), place)

@@ -107,5 +107,3 @@ def test_a_resumed_run_reports_each_step_once(tmp_path: Path) -> None:
     assert [(point.step, point.metrics["loss"]) for point in points] == [(10, 10.0), (20, 20.0), (30, 33.0)]
     for line in (tmp_path / "spool.jsonl").read_text().splitlines():
         json.loads(line)
-
-

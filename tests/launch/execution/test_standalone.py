@@ -122,5 +122,3 @@ def test_only_torch_is_imported() -> None:
     )
     done = subprocess.run([sys.executable, "-c", program], cwd=CHECKOUT, capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [f"{module} []" for module in modules]
-
-

@@ -59,5 +59,3 @@ def test_a_frozen_process_can_be_killed() -> None:
         assert process.poll() is None
         Owner("here", process.pid, _began(process.pid), process_space()).kill()
         assert process.wait(60) == -signal.SIGKILL
-
-
