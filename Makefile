@@ -111,7 +111,7 @@ bench-stores: .venv/ready ## measure decoding speed for each size of stored imag
 	@OMP_NUM_THREADS=1 .venv/bin/python -m bench.stores $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE))
 
 bench-step: .venv/bench/ready ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
-	@.venv/bin/python -W ignore -m bench.step $(if $(shell nvidia-smi -L 2>/dev/null),--feed) $(if $(JSON),--json $(JSON))
+	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 
 bench-memory: .venv/ready ## check that memory use stays constant over five epochs of 100,000 images
 	@.venv/bin/python bench/memory.py

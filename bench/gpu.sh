@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measure the speed of training updates on one GPU, in under eight minutes: `bench/gpu.sh FOLDER` in the checkout. The
 # script needs only torch and torchvision. For comparisons, it also installs bench/requirements.txt into .venv/bench if
-# it can.
+# it can. The most important measurements come first, because those for which no time is left are left out.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 folder=${1:?where the JSON files go}
@@ -21,9 +21,9 @@ measure() {
     echo "bench/gpu.sh: $1 did not end well" >&2
 }
 measure compared --encoder resnet50 --batch 256 --feed
-measure precision --encoder resnet50 --batch 256 --alone --precision tf32 float32
-measure batch --encoder resnet50 --batch 512 1024 128 --alone
 measure resnet18 --encoder resnet18 --size 96 --batch 512 --feed
+measure batch --encoder resnet50 --batch 512 1024 128 --alone
+measure precision --encoder resnet50 --batch 256 --alone --precision tf32 float32
 "$python" - "$folder" <<'PYTHON'
 import json
 import pathlib

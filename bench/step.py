@@ -25,6 +25,7 @@ from functools import partial
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from pathlib import Path
+from resource import RUSAGE_SELF, getrusage
 from statistics import median
 from typing import TYPE_CHECKING, Any
 
@@ -242,7 +243,7 @@ def predicted(spec: Pretrain, device: torch.device) -> dict[str, float | None]:
         return {"memory_gb": None, "roofline_images_per_s": None}
     name = machine_reporting(device_name(device))
     return {
-        "memory_gb": spec.gpu_bytes(costs(), {}, 1) / 1e9,
+        "memory_gb": None if device.type == "cpu" else spec.gpu_bytes(costs(), {}, 1) / 1e9,
         "roofline_images_per_s": None if name is None else roofline(spec, machine_named(name, "bench/step.py")),
     }
 
@@ -280,7 +281,8 @@ def measured(
     if not on_cpu:  # measure the memory first, before the other implementations use any
         torch.cuda.reset_peak_memory_stats(device)
         whole()
-    memory_gb = None if on_cpu else torch.cuda.max_memory_allocated(device) / 1e9
+    # on a CPU, this is the memory of the whole process, which Linux reports in KiB
+    peak = 1024 * getrusage(RUSAGE_SELF).ru_maxrss if on_cpu else torch.cuda.max_memory_allocated(device)
     ways: dict[str, Step | None] = {}
     if compiled and not chosen.alone:
         ways["harness, not compiled"] = ours(spec, views, device, compiled=False)["whole"]
@@ -305,7 +307,7 @@ def measured(
         "images_per_s": speeds,
         "phase_ms": phases,
         "utilisation": None if on_cpu else busy_ms(own["whole"], device) / found["harness"],
-        "memory_gb": memory_gb,
+        "memory_gb": peak / 1e9,
         "predicted": predicted(spec, device),
         "with_feed": with_feed(spec, device, compiled) if chosen.feed else None,
     }
@@ -323,14 +325,12 @@ def table(found: dict[str, Any]) -> Iterator[str]:
         yield f"    {'share of the roofline':32}{100 * best / predictions['roofline_images_per_s']:8.1f} %"
     if found["utilisation"]:
         yield f"    {'time in which kernels run':32}{100 * found['utilisation']:8.1f} %"
-    if found["memory_gb"]:
-        yield f"    {'memory':32}{found['memory_gb']:8.1f} GB"
-        if predictions["memory_gb"]:
-            yield f"    {'memory, predicted':32}{predictions['memory_gb']:8.1f} GB"
+    yield f"    {'memory':32}{found['memory_gb']:8.1f} GB"
+    if predictions["memory_gb"]:
+        yield f"    {'memory, predicted':32}{predictions['memory_gb']:8.1f} GB"
     if found["with_feed"]:
         yield f"    {'images/s with JPEGs from a file':32}{found['with_feed']['images_per_s']:8.1f}"
-        if (stalled := found["with_feed"]["stalled_ms"]) is not None:
-            yield f"    {'waiting for JPEGs':32}{stalled:8.1f} ms"
+        yield f"    {'waiting for JPEGs':32}{found['with_feed']['stalled_ms']:8.1f} ms"
 
 
 def main() -> None:

@@ -47,8 +47,8 @@ def photographs(folder: Path, batch: int) -> Path:
     return beton
 
 
-def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str, float | None]:
-    """Return the training speed on JPEGs in images/s and, on a GPU, how many ms an update waits for images."""
+def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str, float]:
+    """Return the training speed on JPEGs in images/s, and how many ms an update waits for images."""
     batch, size = spec.schedule.update_batch, spec.data.image_size
     ranks = Ranks.join(batch, batch)
     state, plan = build_state(spec, device, ranks), Plan(spec, 1 << 20)
@@ -71,13 +71,18 @@ def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str,
             ),
             device,
         )
-        loss, began = torch.zeros(()), 0.0
+        loss, began, updating_s = torch.zeros(()), 0.0, 0.0
         for step, views in enumerate(batches):
             if step == FIRST:
                 float(loss)  # converting the loss to a number waits until the device has finished
                 batches.stalled_ms()
-                began = time.perf_counter()
+                began, updating_s = time.perf_counter(), 0.0
+            before = time.perf_counter()
             loss, _ = update(state, plan, step, [views], ranks)
+            updating_s += time.perf_counter() - before
         float(loss)
         seconds = time.perf_counter() - began
-    return {"images_per_s": UPDATES * batch / seconds, "stalled_ms": batches.stalled_ms()}
+    stalled_ms = batches.stalled_ms()
+    if stalled_ms is None:  # a CPU waits for images whenever it computes no update
+        stalled_ms = 1e3 * (seconds - updating_s) / UPDATES
+    return {"images_per_s": UPDATES * batch / seconds, "stalled_ms": stalled_ms}

@@ -6,12 +6,13 @@ import json
 import subprocess
 import sys
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
 import torch
 
-from bench.step import MOVED, busy_ms
+from bench.step import MOVED, PHASES, busy_ms
 from harness.launch.machines import machine_named
 from tests.support import CHECKOUT
 
@@ -83,3 +84,14 @@ def test_overlapping_kernels_count_once() -> None:
 
     busy = busy_ms(step, torch.device("cpu"), steps=5)
     assert 0 < busy < 1.2 * sum(took) / 5
+
+
+@pytest.mark.long
+def test_the_benchmark_measures_every_phase(tmp_path: Path) -> None:
+    """Check that `make bench-step` works from its options to its JSON file, with a small network on the CPU."""
+    small = ["--device", "cpu", "--encoder", "resnet_tiny", "--batch", "8", "--turns", "1", "--seconds", "0.1"]
+    command = [sys.executable, "-m", "bench.step", *small, "--feed", "--json", str(tmp_path / "step.json")]
+    subprocess.run(command, cwd=CHECKOUT, check=True)
+    (found,) = json.loads((tmp_path / "step.json").read_text())["results"]
+    assert list(found["phase_ms"]) == ["copy", "augmentation", "forward", "backward", *PHASES]
+    assert min(found["images_per_s"]["harness"], found["memory_gb"], *found["with_feed"].values()) > 0
