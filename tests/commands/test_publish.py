@@ -61,7 +61,6 @@ def test_a_published_encoder_needs_no_harness(
 
     The metadata for the Hub must contain the result of the published seed, and the licence of this project.
     """
-    pytest.importorskip(library)
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     members = expand("5b", "imagenette", cell="byol").members[:2]
     for member in members:

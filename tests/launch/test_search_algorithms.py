@@ -58,7 +58,6 @@ def test_no_combination_is_tried_twice() -> None:
 
 def test_optuna_learns_from_scores() -> None:
     """Check that Optuna tries values near the best ones, and that random search does not."""
-    pytest.importorskip("optuna")
     distance = {}
     for algorithm in ("random", "optuna"):
         search = Search(over=RATE, algorithm=algorithm)  # type: ignore[arg-type]  # both are allowed
