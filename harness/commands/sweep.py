@@ -29,7 +29,7 @@ from harness.config.parsing.sweeps import (
 )
 from harness.config.parsing.yaml_document import shown
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_whole
+from harness.core.file_io import write_for_user
 from harness.reporting.layouts.sweep_layout import sweep_layout
 
 
@@ -131,7 +131,7 @@ def _declared(options: SweepOptions) -> str | None:
     if options.write is None:
         return declare(declared, document, options.profile)
     _check(declared, document, options.profile)
-    write_whole(options.write, declared.text().encode())
+    write_for_user(options.write, declared.text().encode(), "name another file with --write")
     say(f"written: {shown(options.write)}; `harness sweep {shown(options.write)}` starts this sweep")
     return None
 

@@ -12,6 +12,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from harness.core.errors import ConfigError
+
 
 class TooLargeError(ValueError):
     """Raised when a file is larger than the limit. The caller puts the file's name before the message."""
@@ -36,6 +38,14 @@ def write_whole(path: Path, content: bytes) -> None:
     """Write a file atomically but without fsync, because its content can be generated again after a crash."""
     with _in_place_of(path) as file:
         file.write(content)
+
+
+def write_for_user(path: Path, content: bytes, remedy: str) -> None:
+    """Write a file whose place the user has chosen; raise ConfigError with `remedy` if this is impossible."""
+    try:
+        write_whole(path, content)
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be written ({error.strerror})", remedy) from None
 
 
 def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:

@@ -164,6 +164,18 @@ def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: py
     assert [path.name for path in (tmp_path / "experiments").iterdir()] == ["known"]
 
 
+@pytest.mark.parametrize(
+    ("options", "remedy"), [(["--plan"], "HARNESS_EXPERIMENTS"), (["--write", "experiments/a.yaml"], "--write")]
+)
+def test_an_unwritable_folder(options: list[str], remedy: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a folder that cannot be written gives one line and exit code 2."""
+    Path("experiments").touch()  # even root cannot write below a file
+    assert main(["sweep", "byol_r50_300ep", *options]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert ".yaml cannot be written" in line
+    assert remedy in line
+
+
 def test_runs_of_a_sweep_are_kept(
     write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

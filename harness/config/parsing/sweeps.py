@@ -20,7 +20,7 @@ from harness.config.parsing.search_space import Search, rounded
 from harness.config.parsing.site_settings import experiments_folder
 from harness.config.parsing.yaml_document import Document, read_yaml, shown
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_whole
+from harness.core.file_io import write_for_user
 
 DECLARATION = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
 # the command-line option that corresponds to each key of a declaration
@@ -175,10 +175,10 @@ def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDo
 
 def write_sweep(sweep: SweepFile, methods: Iterable[Path]) -> None:
     """Write the declaration of a sweep, and copies of the files of its own methods, to the sweep's folder."""
-    folder = sweep_folder(sweep.sweep)
+    folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
     for path in methods:
-        write_whole(folder / path.name, path.read_bytes())
-    write_whole(folder / DECLARATION, sweep.text().encode())
+        write_for_user(folder / path.name, path.read_bytes(), remedy)
+    write_for_user(folder / DECLARATION, sweep.text().encode(), remedy)
 
 
 def declared_names() -> list[str]:
