@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pandas as pd
 
-from harness.commands.request import addressed_cell, addressed_run, expansions_of, parse_request
+from harness.commands.request import addressed_cell, addressed_run, expansions_of, parse_request, with_seed
 from harness.commands.run import run
 from harness.commands.screen import warn
 from harness.commands.search import begin, find_best
@@ -148,7 +148,7 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
         profile: the scale of the experiments.
 
     """
-    runs, address = read_site().runs, _with_seed(address, seed)
+    runs, address = read_site().runs, with_seed(address, seed)
     keys = [addressed_run(address, profile, runs)]
     if ":" in address:
         keys.append(addressed_cell(address, profile).members[0].evaluation_key)
@@ -175,7 +175,7 @@ def load_encoder(
     from harness.launch.execution import active_run  # noqa: PLC0415  # imports torch
     from harness.launch.library.encoder import Encoder  # noqa: PLC0415  # imports torch
 
-    runs, address = read_site().runs, _with_seed(address, seed)
+    runs, address = read_site().runs, with_seed(address, seed)
     key = addressed_run(address, profile, runs)
     try:
         key = subject_of(read_spec(runs, key)) or key
@@ -189,15 +189,6 @@ def load_encoder(
     if size is None:
         raise ConfigError(f"{address} was not pretrained here", "give the size of its images, such as image_size=224")
     return Encoder(network, size)
-
-
-def _with_seed(address: str, seed: int | None) -> str:
-    """Add a seed to the address of a cell."""
-    if seed is None:
-        return address
-    if ":" not in address:
-        raise ConfigError(f"seed={seed}: {address} is not a cell, such as table5b:byol; leave out the seed")
-    return f"{address}:{seed}"
 
 
 def _remedy(address: str, profile: str) -> str:

@@ -236,7 +236,14 @@ def _add_import(imports: argparse.ArgumentParser) -> None:
 
 
 def _add_export(export: argparse.ArgumentParser) -> None:
-    export.add_argument("--format", dest="form", choices=["torchvision", "timm", "safetensors"], required=True)
+    export.add_argument(
+        "--format",
+        dest="form",
+        choices=["torchvision", "timm", "safetensors"],
+        default="safetensors",
+        help="default: %(default)s",
+    )
+    export.add_argument("--seed", type=int, metavar="N", help="the seed of the cell (default: its first seed)")
     export.add_argument(
         "--out",
         type=Path,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands.report import open_store
-from harness.commands.request import addressed_run, all_plans
+from harness.commands.request import addressed_run, all_plans, with_seed
 from harness.commands.screen import say, warn
 from harness.config.parsing.from_dict import unknown
 from harness.config.parsing.site_settings import VARIABLES, settings
@@ -61,12 +61,13 @@ def _import_encoder(file: Path, name: str) -> int:
     return checkpoint_exchange.import_encoder(file, name, read_site(), say)
 
 
-def export_encoder(address: str, profile: str, form: str, out: Path | None) -> int:
+def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
     """Write the encoder of a run to a file for use in other projects."""
     from harness.launch.library import checkpoint_exchange  # noqa: PLC0415  # imports torch
 
     site = read_site()
-    return checkpoint_exchange.export_encoder(addressed_run(address, profile, site.runs), form, out, site, say)
+    key = addressed_run(with_seed(address, seed), profile, site.runs)
+    return checkpoint_exchange.export_encoder(key, form, out, site, say)
 
 
 def sync_all(rebuild: bool) -> int:

@@ -69,6 +69,17 @@ def _parts(name: str, known: Sequence[str], what: str) -> list[str]:
     return parts
 
 
+def with_seed(address: str, seed: int | None) -> str:
+    """Add a seed to the address of a cell."""
+    if seed is None:
+        return address
+    if ":" not in address:
+        raise ConfigError(f"seed {seed}: {address} is not a cell, such as table5b:byol; leave out the seed")
+    if address.count(":") > 1:
+        raise ConfigError(f"seed {seed}: {address} already names a seed; give only one of them")
+    return f"{address}:{seed}"
+
+
 def addressed_cell(address: str, profile: str) -> Expansion:
     """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
     table, *rest = address.split(":")
