@@ -10,17 +10,18 @@ from typing import TYPE_CHECKING, Any
 
 import pandas as pd
 
+from harness.commands.report import layouts_of
 from harness.commands.request import addressed_cell, addressed_run, expansions_of, parse_request, with_seed
 from harness.commands.run import run
 from harness.commands.screen import warn
 from harness.commands.search import begin, find_best
 from harness.commands.sweep import composed, declare
-from harness.config.expansion.members import Member
+from harness.config.expansion.members import Expansion, Member
 from harness.config.specs.kinds import Subject, subject_of
 from harness.config.specs.pretraining import Pretrain
 from harness.core.errors import ConfigError
 from harness.launch.site import read_site
-from harness.reporting.tables.aggregate import SeedResult, collect
+from harness.reporting.tables.aggregate import SeedResult, build_table, collect
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FINISHED, read_spec
 from harness.tracking.results import Live
@@ -102,6 +103,7 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
 
     The columns are `table`, `cell`, `seed`, `state` (done, diverged, failed or pending), `encoder_key` and
     `evaluation_key`, followed by all metrics and all settings. The settings of evaluations begin with `evaluate.`.
+    Of a sweep, only the cells whose test results its table shows have test results here.
 
     Args:
         names: tables or figures, such as `table5b`; without names, all tables.
@@ -115,17 +117,30 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
     rows, settings = [], []
     for expansion in expansions:
         members = {(member.cell, member.seed): member for member in expansion.members}
-        for cell, found in collect(expansion, Live(store, runs)).items():
+        collected = collect(expansion, Live(store, runs))
+        tested = _tested(expansion, collected)
+        for cell, found in collected.items():
             for one in found:
-                rows.append({"table": expansion.name, "cell": cell, **_result(one)})
+                rows.append({"table": expansion.name, "cell": cell, **_result(one, cell in tested)})
                 settings.append(_settings(members[cell, one.seed]))
     return pd.DataFrame(rows).join(pd.DataFrame(settings))
 
 
-def _result(one: SeedResult) -> dict[str, Any]:
+def _tested(expansion: Expansion, collected: Mapping[str, list[SeedResult]]) -> set[str]:
+    """Return the cells whose test results the table shows."""
+    if not expansion.own:
+        return set(collected)
+    (layout,) = layouts_of(parse_request([expansion.table]), [expansion]).values()
+    arranged = build_table(layout, expansion, collected).layout
+    return {cell for cell in collected if arranged.shows(cell, "")}
+
+
+def _result(one: SeedResult, tested: bool) -> dict[str, Any]:
     """Return the state, keys and metrics of a seed; a retired run has no metrics."""
     ended = [run for run in (one.subject, one.evaluation) if run is not None and run.state in FINISHED]
     metrics = {name: value for run in ended for name, value in run.results.items()}
+    if not tested:
+        metrics = {name: value for name, value in metrics.items() if name.startswith("pretrain.") or ".valid." in name}
     keys = {"encoder_key": one.subject_key, "evaluation_key": one.evaluation_key}
     return {"seed": one.seed, "state": one.state, **keys, **metrics}
 

@@ -170,6 +170,18 @@ def test_a_sweep_from_python(home: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     assert list(trained["linear_imagenet.valid.top1"]) == list(trained["objective.tau_base"])
 
 
+@pytest.mark.parametrize(
+    ("test", "tested"), [("chosen", {"tau_base0.75"}), ("all", {"tau_base0.5", "tau_base0.75", "untrained"})]
+)
+def test_a_sweep_hides_test_results(test: str, tested: set[str], home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that only the best cell of a sweep has test results, unless the user wants all."""
+    monkeypatch.setattr("harness.api.run", lambda names, profile, *_: finish_runs(home, names, profile))
+    found = harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.5, 0.75]}, test=test).set_index("cell")
+    for metric in ("linear_imagenet.top1", "linear_imagenet.top5"):
+        assert set(found[metric].dropna().index) == tested
+    assert found["linear_imagenet.valid.top1"].count() == 3
+
+
 def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the examples in docs/python.md and examples/ run as they are written."""
     monkeypatch.setenv("MPLBACKEND", "agg")

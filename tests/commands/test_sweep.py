@@ -92,6 +92,17 @@ def test_only_the_best_cell_shows_its_test_result(
     }
 
 
+def test_no_file_contains_hidden_test_results(write: Callable[..., Record], tmp_path: Path) -> None:
+    """Check that the files of a sweep, including the data inside its page, have only the best cell's test result."""
+    assert main(["sweep", "byol_r50_300ep", *GRID[:2], "--name", "mine", "--plan"]) == 0
+    finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7})
+    assert main(["report", "mine"]) == 0
+    for name in ("index.html", "mine.csv", "mine.md", "mine.tex"):
+        text = (tmp_path / "experiments" / "mine" / "laptop" / name).read_text()
+        assert "87.7" in text
+        assert "57.7" not in text
+
+
 def test_all_test_results_on_request(
     write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
