@@ -5,8 +5,8 @@ They read the runs in HARNESS_HOME. Only `sweep` and `search` start runs and wri
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 import pandas as pd
 
@@ -32,13 +32,28 @@ if TYPE_CHECKING:
     from harness.launch.library.encoder import Encoder
 
 
+class SweepKeys(TypedDict, total=False):
+    """The options of `sweep`, which have the same meaning as in the file of a sweep (docs/sweeps.md)."""
+
+    evaluate: str
+    seeds: int
+    first_seed: int
+    data: str
+    method: str
+    beside: Sequence[str]
+    paired: Mapping[str, Iterable[Any] | str]
+    set: Mapping[str, Any]
+    values: Literal["profile", "paper"]
+    test: Literal["chosen", "all"]
+
+
 def sweep(
     recipe: str,
     grid: Mapping[str, Iterable[Any] | str] | None = None,
     *,
     name: str | None = None,
     profile: str = "laptop",
-    **options: Any,
+    **options: Unpack[SweepKeys],
 ) -> pd.DataFrame:
     """Train and evaluate a recipe with every combination of values in `grid`, and return the results.
 
