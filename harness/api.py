@@ -57,7 +57,7 @@ def sweep(
 ) -> pd.DataFrame:
     """Train and evaluate a recipe with every combination of values in `grid`, and return the results.
 
-    If you call this function again, it executes only the runs that are missing.
+    If you call this function again, it executes only the runs that are missing. Raises ConfigError if a run fails.
 
     Args:
         recipe: the name of a recipe, such as `byol_r50_300ep`.
@@ -69,7 +69,9 @@ def sweep(
     """
     told = {"recipe": recipe, "grid": grid or {}, **options}
     declared = declare(*composed(_plain(told), name), profile)
-    run([declared], profile, None, ())
+    if run([declared], profile, None, ()):
+        remedy = f"call this function again, or read the others with harness.results({declared!r}, {profile=})"
+        raise ConfigError(f"a run of sweep '{declared}' has failed or lacks its data", remedy)
     return results(declared, profile=profile)
 
 

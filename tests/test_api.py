@@ -182,6 +182,13 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str], home: Path, mon
     assert found["linear_imagenet.valid.top1"].count() == 3
 
 
+def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a script cannot mistake a sweep with failed runs for a complete one."""
+    monkeypatch.setattr("harness.api.run", lambda *_: 1)
+    with pytest.raises(ConfigError, match=r"has failed .* harness.results\('mine', profile='laptop'\)"):
+        harness.sweep("byol_r50_300ep", name="mine")
+
+
 def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the examples in docs/python.md and examples/ run as they are written."""
     monkeypatch.setenv("MPLBACKEND", "agg")
