@@ -272,6 +272,7 @@ def _add_publish(publish: argparse.ArgumentParser) -> None:
 def _add_compare(compare: argparse.ArgumentParser) -> None:
     for name in ("first", "second"):
         compare.add_argument(name, type=Path, metavar="FILE", help="a file written by `export-results`")
+    compare.add_argument("--out", type=Path, metavar="FILE.md", help="also write the comparison as a Markdown table")
     compare.add_argument("names", nargs="*", metavar="NAME", help=f"{_NAMES} (default: everything)")
 
 

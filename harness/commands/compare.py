@@ -12,31 +12,44 @@ from harness.commands.screen import count, grid, print_grid, say
 from harness.config.specs.kinds import Metric
 from harness.config.specs.metrics import METRICS
 from harness.core.errors import ConfigError
+from harness.core.file_io import write_for_user
 from harness.core.limited_process import room_for, run_limited
 from harness.reporting.layouts.protocol_tables import Prepared
 from harness.tracking.results import ResultsFile
 
+TEXTS, NUMBERS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]
 
-def compare(first: Path, second: Path, names: Sequence[str], profile: str) -> int:
+
+def compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
     """Print the means in two results files for each cell and metric, and their difference with its interval."""
     room, files = room_for(first) + room_for(second), f"{first} and {second}"
-    return run_limited(_compare, first, second, names, profile, room=room, files=files)
+    return run_limited(_compare, first, second, names, profile, out, room=room, files=files)
 
 
-def _compare(first: Path, second: Path, names: Sequence[str], profile: str) -> int:
+def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
     before, after = (_numbers(ResultsFile(file), names, profile) for file in (first, second))
     common = [name for name in before if name in after]
     if not common:
         raise ConfigError(f"{first} and {second} have no results in common for these tables at profile {profile}")
-    made = grid(["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"])
+    made, rows = grid(TEXTS, NUMBERS), []
     for table, cell, metric in common:
         values = [list(numbers[table, cell, metric].values()) for numbers in (before, after)]
-        made.add_row(f"{table}:{cell}", metric, *_row(METRICS[metric], *values))
+        rows.append([f"{table}:{cell}", metric, *_row(METRICS[metric], *values)])
+        made.add_row(*rows[-1])
     say(f"first: {first}, second: {second}, difference: second - first")
     print_grid(made)
     if left := len(before.keys() ^ after.keys()):
         say(f"{count(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
+    if out is not None:
+        title = f"first: {first.name}, second: {second.name}, difference: second - first, profile: {profile}"
+        write_for_user(out, _markdown(title, rows).encode(), "name another file with --out")
+        say(f"written: {out}")
     return 0
+
+
+def _markdown(title: str, rows: Sequence[Sequence[str]]) -> str:
+    rule = ["---"] * len(TEXTS) + ["---:"] * len(NUMBERS)
+    return f"{title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in (TEXTS + NUMBERS, rule, *rows))
 
 
 def _numbers(

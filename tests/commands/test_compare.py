@@ -49,6 +49,17 @@ def test_two_files_are_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str
     assert rest == "1 more number is in only one of the files"
 
 
+def test_a_comparison_to_share(tmp_path: Path) -> None:
+    """Check that --out writes a Markdown table, which does not reveal the folders of the files."""
+    first = exported(tmp_path / "a.json", {"byol": (90.0, 91.0, 92.0)})
+    second = exported(tmp_path / "b.json", {"byol": (92.0, 93.0, 95.5)})
+    assert main(["compare", str(first), str(second), "5b", "--out", str(tmp_path / "both.md")]) == 0
+    title, _, head, rule, row = (tmp_path / "both.md").read_text().splitlines()
+    assert title.startswith("first: a.json, second: b.json,")
+    assert row == "| table5b:byol | linear_imagenet.top1 | 91.0 | 93.5 | 2.5 | -0.3 to 5.3 | 3, 3 |"
+    assert head.count("|") == rule.count("|") == row.count("|")
+
+
 def test_files_that_cannot_be_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Check that files without common results, and damaged files, give an error of one line."""
     first = exported(tmp_path / "a.json", {"byol": (90.0,)})
