@@ -7,7 +7,7 @@ from torch.nn import functional as F
 from harness.methods import method
 
 
-@method(predictor=False, target="online")
+@method(predictor=False, target="online", bounds={"weight": (0, None)}, loss_range=(0, None))
 def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.005) -> Tensor:
     """Return sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2.
 

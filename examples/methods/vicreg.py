@@ -7,14 +7,16 @@ from torch.nn import functional as F
 from harness.methods import method
 
 
-@method(predictor=False, target="online")
+@method(
+    predictor=False,
+    target="online",
+    bounds={"invariance": (0, None), "variance": (0, None), "covariance": (0, None)},
+    loss_range=(0, None),
+)
 def vicreg(
     first: Tensor, second: Tensor, invariance: float = 25.0, variance: float = 25.0, covariance: float = 1.0
 ) -> Tensor:
-    """Return the weighted sum of the paper's three terms, as in its Algorithm 1.
-
-    The squared distance between the views is therefore a mean over images and features.
-    """
+    """Return the weighted sum of the paper's three terms, as in its Algorithm 1, which averages over features."""
     loss = invariance * F.mse_loss(first, second)
     for view in (first, second):
         centred = view - view.mean(0)

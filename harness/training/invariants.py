@@ -14,6 +14,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
+from harness.config.parsing.method_file import limits
 from harness.config.specs.datasets import DATASETS
 from harness.config.specs.pretraining import Pretrain
 from harness.objectives.supervised import least_loss
@@ -76,13 +77,13 @@ class FirstUpdates:
                 raise InvariantError(f"update {step + 1}: {broken}")
 
     def _impossible(self, loss: float) -> Iterator[str]:
-        # A loss that is not finite is not checked here, because the training raises Diverged for it. The loss of a
-        # user's own method can have any value.
-        if self._spec is None or self._spec.objective.name == "own" or not math.isfinite(loss):
+        # A loss that is not finite is not checked here, because the training raises Diverged for it.
+        if self._spec is None or not math.isfinite(loss):
             return
-        low, high = loss_range(self._spec)
+        objective = self._spec.objective
+        low, high = limits(objective.method.loss_range) if objective.method else loss_range(self._spec)
         if not low - SLACK <= loss <= high + SLACK:
-            yield f"the loss is {loss:g}, but {self._spec.objective.name} only allows {low:g} to {high:g}"
+            yield f"the loss is {loss:g}, but {(objective.method or objective).name} only allows {low:g} to {high:g}"
 
 
 def _misread(found: np.ndarray, expected: np.ndarray) -> Iterator[str]:
@@ -126,7 +127,7 @@ def _statistics(spec: Pretrain, ranks: Ranks) -> Iterator[str]:
 
 
 def loss_range(spec: Pretrain) -> tuple[float, float]:
-    """Return the lowest and the highest value that the loss of a run with this spec can have.
+    """Return the lowest and the highest value that the built-in loss of a run with this spec can have.
 
     BYOL's loss is the sum of two squared distances between vectors of length 1, each of which is at most 4. If beta is
     above 0, each of the two views adds a term that compares it with 2 * statistics_batch - 1 other views. This term is

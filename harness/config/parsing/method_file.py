@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import ast
 import hashlib
+import math
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.config.parsing.from_dict import StructureError, structure
+from harness.config.parsing.from_dict import StructureError, structure, unknown
 from harness.core.errors import ConfigError
 from harness.core.file_io import read_bounded
+from harness.methods import Range
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
 # arguments have another meaning, increase it here and in harness.config.specs.pretraining.Method.
@@ -33,6 +35,8 @@ class _Needs:
 
     predictor: bool
     target: Literal["ema", "constant", "stop_gradient", "online"]
+    bounds: dict[str, Range] | None = None
+    loss_range: Range = (None, None)
 
     @property
     def tensors(self) -> int:
@@ -59,6 +63,7 @@ def method_settings(path: Path, shown: str) -> dict[str, Any]:
         _check_imports(tree)
         function, needs = _declared(tree)
         settings = dict(_settings(function, needs))
+        _check_ranges(function, needs, settings)
     except OSError as error:
         raise ConfigError(f"{shown}: cannot be read ({error.strerror})") from None
     except _MistakeError as error:
@@ -69,9 +74,10 @@ def method_settings(path: Path, shown: str) -> dict[str, Any]:
         raise ConfigError(f"{shown}: {error}") from None
     sha256 = hashlib.sha256(source).hexdigest()
     SOURCES[sha256] = source
+    ranges = {"bounds": needs.bounds or {}, "loss_range": needs.loss_range}
     return {
         "objective.name": "own",
-        "objective.method": {"interface": INTERFACE, "name": function.name, "sha256": sha256},
+        "objective.method": {"interface": INTERFACE, "name": function.name, "sha256": sha256, **ranges},
         SETTINGS: settings,
         "objective.predictor": needs.predictor,
         "objective.target": needs.target,
@@ -83,6 +89,12 @@ def method_settings(path: Path, shown: str) -> dict[str, Any]:
         "objective.cross_model": None,
         "objective.tangential": False,
     }
+
+
+def limits(allowed: Range) -> tuple[float, float]:
+    """Return the ends of a range, with infinity where it has no limit."""
+    low, high = allowed
+    return -math.inf if low is None else low, math.inf if high is None else high
 
 
 def read_copy(path: Path, sha256: str) -> bytes:
@@ -141,6 +153,18 @@ def _settings(function: ast.FunctionDef, needs: _Needs) -> Iterator[tuple[str, A
         if kind not in _TYPES:
             raise _MistakeError(parameter, f"{parameter.arg} needs one of the types {', '.join(_TYPES)}")
         yield parameter.arg, _typed(_TYPES[kind], _literal(default), parameter, parameter.arg)
+
+
+def _check_ranges(function: ast.FunctionDef, needs: _Needs, settings: dict[str, Any]) -> None:
+    """Check that no range is empty, and that only settings which are numbers have bounds."""
+    numbers, bounds = [name for name, default in settings.items() if type(default) in (int, float)], needs.bounds or {}
+    for name in bounds:
+        if name not in numbers:
+            raise _MistakeError(function, f"bounds: {unknown(name, numbers, 'numeric setting')}")
+    for allowed in (needs.loss_range, *bounds.values()):
+        low, high = limits(allowed)
+        if low > high or math.inf in allowed or -math.inf in allowed:
+            raise _MistakeError(function, f"{allowed} must be (lowest, highest), with None for no limit")
 
 
 def _literal(node: ast.expr) -> Any:

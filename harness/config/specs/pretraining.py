@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Literal, Self
 from harness.config.specs.costs import KEPT, PARAMETER_BYTES, Costs, Form, Work, passing
 from harness.config.specs.datasets import DATASETS
 from harness.config.specs.kinds import Metric, Norm, Run, Spec, Subject, register
+from harness.methods import Range
 
 # harness/training/gpu/precision.py explains what each precision means
 Precision = Literal["float32", "tf32", "bfloat16", "float64"]
@@ -141,11 +142,14 @@ class Method:
     """The identity of a user's own method: its function `name`, and the hash of the Python file with this function.
 
     interface: a number that changes if methods get other arguments.
+    bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
     """
 
     interface: Literal[1]
     name: str
     sha256: str
+    bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+    loss_range: Range = neutral((None, None))
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.config.parsing.from_dict import StructureError
+from harness.config.parsing.method_file import SETTINGS, limits
 from harness.config.specs.datasets import DATASETS, RecordType
 from harness.config.specs.pretraining import Objective, Optimizer, Pretrain, Schedule, View
 
@@ -30,6 +31,7 @@ def check_pretrain(spec: Pretrain) -> None:
     else:
         _check_objective(spec)
         _check_target(spec.objective)
+        _check_bounds(spec.objective)
     _check_optimizer(spec.optimizer)
     _check_schedule(spec.schedule)
 
@@ -140,6 +142,16 @@ def _check_supervised(spec: Pretrain) -> None:
 def _check_scale(spec: Pretrain) -> None:
     if spec.model.initial_scale <= 0:
         raise StructureError("model.initial_scale", f"must be above 0, not {spec.model.initial_scale}")
+
+
+def _check_bounds(objective: Objective) -> None:
+    """Check the settings of a user's own method against the bounds in its file."""
+    bounds = objective.method.bounds if objective.method else {}
+    for name, value in objective.settings.items():
+        if name in bounds:
+            low, high = limits(bounds[name])
+            if not low <= value <= high:
+                raise StructureError(f"{SETTINGS}.{name}", f"must lie between {low:g} and {high:g}, not {value}")
 
 
 def _check_target(objective: Objective) -> None:

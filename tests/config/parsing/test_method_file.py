@@ -8,10 +8,13 @@ from pathlib import Path
 import pytest
 
 from harness.config.parsing.method_file import method_settings, read_copy
+from harness.config.specs.pretraining import Method
+from harness.config.specs.run_key import plain
 from harness.core.errors import ConfigError
 
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
+WITH = HEAD + "@method(predictor=False, target='online', {})\ndef f(a, b, weight: float = 1): ...\n"
 
 
 def read(tmp_path: Path, text: str) -> dict[str, object]:
@@ -32,7 +35,7 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
     assert found["objective.settings"] == {"a": 1.0, "b": -2, "c": True, "d": "x"}
     assert isinstance(found["objective.settings"]["a"], float)
     sha256 = hashlib.sha256(text.encode()).hexdigest()
-    assert found["objective.method"] == {"interface": 1, "name": "mine", "sha256": sha256}
+    assert plain(Method(**found["objective.method"])) == {"interface": 1, "name": "mine", "sha256": sha256}
     assert (found["objective.predictor"], found["objective.target"]) == (True, "ema")
 
 
@@ -56,6 +59,8 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
         (f"{ONLINE}def f(a, b, weight=1.0): ...", r"^mine.py:3: weight needs one of the types bool, int, float, str"),
         (f"{ONLINE}def f(a, b, n: int = 1.5): ...", r"^mine.py:3: n: must be a whole number, not 1.5"),
         (f"{ONLINE}def f(a, b, x: float = 2 ** 3): ...", r"^mine.py:3: 2 \*\* 3 must be a plain value"),
+        (WITH.format("bounds={'weigth': (0, 1)}"), r"^mine.py:3: bounds: unknown .* did you mean 'weight'"),
+        (WITH.format("loss_range=(1, 0)"), r"^mine.py:3: \(1.0, 0.0\) must be \(lowest, highest\)"),
     ],
 )
 def test_a_mistake_is_reported_with_its_line(text: str, problem: str, tmp_path: Path) -> None:
