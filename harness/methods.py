@@ -15,6 +15,7 @@ def method(
     target: Literal["ema", "constant", "stop_gradient", "online"],
     bounds: Mapping[str, Range] | None = None,
     loss_range: Range = (None, None),
+    requires: tuple[str, ...] = (),
 ) -> Callable[[Loss], Loss]:
     """Declare that the decorated function is the loss of a method.
 
@@ -27,6 +28,7 @@ def method(
             predictor) of both views, followed by the target projections of both views.
         bounds: the allowed values of settings, such as `{"weight": (0, None)}`. Sweeps refuse other values.
         loss_range: the values that the loss can have. A run fails if one of its first losses lies outside.
+        requires: the exact version of each package besides torch that the file imports, such as `("einops==0.8.0",)`.
 
     """
     return lambda loss: loss

@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from harness.config.parsing.method_file import read_copy
+from harness.config.parsing.method_file import check_packages, read_copy
 from harness.config.specs.pretraining import Objective
 from harness.core.errors import ConfigError, first_line
 
@@ -24,6 +24,7 @@ class OwnMethod:
         self._path, self._settings = path, objective.settings
         self._with_targets = objective.predictor or objective.target != "online"
         source = read_copy(path, objective.method.sha256)
+        check_packages(source, path)
         defined: dict[str, Any] = {"__name__": objective.method.name}
         with self._own_errors():
             exec(compile(source, str(path), "exec"), defined)  # noqa: S102  # the user wants to execute this file

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -111,3 +112,32 @@ def test_mistakes_at_run_time_name_the_file(result: str, problem: str, tmp_path:
     path.write_text(f"{HEAD}def mine(first, second):\n    return {result}\ndef helper(x):\n    return torch.mm(x, x)\n")
     with pytest.raises(ConfigError, match=problem):
         loss_of(path, torch.ones(4, 3), torch.ones(4, 3))
+
+
+def importing_yaml(folder: Path, pin: str) -> Path:
+    """Write a method that imports a module whose package has another name, PyYAML."""
+    head = HEAD.replace("'online'", f"'online', requires=({pin!r},)")
+    (folder / "mine.py").write_text(f"import yaml\n{head}def mine(a, b):\n    return a.sum() * yaml.safe_load('2')\n")
+    return folder / "mine.py"
+
+
+def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
+    """Check that a method can use a package whose installed version it names."""
+    path = importing_yaml(tmp_path, f"pyyaml=={version('pyyaml')}")
+    assert loss_of(path, torch.ones(4, 3), torch.ones(4, 3)) == 24
+
+
+@pytest.mark.parametrize(
+    ("pin", "problem"),
+    [
+        ("pyyaml==1.0", r"mine.py: requires pyyaml==1.0, but version \S+ is installed; `pip install pyyaml==1.0`"),
+        ("absent==1.0", r"mine.py: requires absent==1.0, but it is not installed"),
+        (f"numpy=={version('numpy')}", r"mine.py:1: imports yaml; a method may import only"),
+    ],
+)
+def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> None:
+    """Check that a method is planned without its packages, but not executed with other code than its key names."""
+    path = importing_yaml(tmp_path, pin)
+    planned = own(path).objective
+    with pytest.raises(ConfigError, match=problem):
+        OwnMethod(planned, path)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import ast
 import hashlib
 import math
+import re
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from importlib import metadata
 from pathlib import Path
 from typing import Any, Literal
 
@@ -26,6 +28,8 @@ LARGEST = 1_000_000  # the largest allowed file size in bytes
 # the content of the method files that this process has read, by SHA-256
 SOURCES: dict[str, bytes] = {}
 
+_PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
+_ALLOWED = "a method may import only torch, the standard library, harness.methods and the packages in its `requires`"
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
 
 
@@ -37,6 +41,7 @@ class _Needs:
     target: Literal["ema", "constant", "stop_gradient", "online"]
     bounds: dict[str, Range] | None = None
     loss_range: Range = (None, None)
+    requires: tuple[str, ...] = ()
 
     @property
     def tensors(self) -> int:
@@ -60,8 +65,8 @@ def method_settings(path: Path, shown: str) -> dict[str, Any]:
     try:
         source = read_bounded(path, LARGEST)
         tree = ast.parse(source)
-        _check_imports(tree)
         function, needs = _declared(tree)
+        _check_imports(tree, function, needs)
         settings = dict(_settings(function, needs))
         _check_ranges(function, needs, settings)
     except OSError as error:
@@ -109,16 +114,48 @@ def read_copy(path: Path, sha256: str) -> bytes:
     return source
 
 
-def _check_imports(tree: ast.Module) -> None:
-    """Check that the method consists of one file, because the run's key contains only the hash of this file."""
+def check_packages(source: bytes, path: Path) -> None:
+    """Raise ConfigError unless every package that a method imports is installed here in the version that it pins."""
+    tree, pinned = ast.parse(source), set()
+    for pin in _declared(tree)[1].requires:
+        name, _, version = pin.partition("==")
+        found = next(iter(metadata.distributions(name=name)), None)
+        # as for pip, 0.26.0 also stands for builds such as 0.26.0+cpu
+        if found is None or version not in (found.version, found.version.partition("+")[0]):
+            there = f"version {found.version} is" if found else "it is not"
+            raise ConfigError(f"{path}: requires {pin}, but {there} installed", f"`pip install {pin}` installs it")
+        pinned.add(found.name)
+    packages = metadata.packages_distributions() if pinned else {}
+    for node, name in _other_imports(tree):
+        if pinned.isdisjoint(packages.get(name.partition(".")[0], ())):
+            raise ConfigError(f"{path}:{node.lineno}: imports {name}; {_ALLOWED}")
+
+
+def _check_imports(tree: ast.Module, function: ast.FunctionDef, needs: _Needs) -> None:
+    """Check that the file names all code of the method, because the run's key contains only the hash of this file.
+
+    Only an installed package says which modules it has. `check_packages` checks this, so that reports need none.
+    """
+    for pin in needs.requires:
+        if not _PIN.fullmatch(pin):
+            raise _MistakeError(function, f"requires: '{pin}' must name one version, such as einops==0.8.0")
+    for node, name in _other_imports(tree):
+        if not needs.requires or name.partition(".")[0] in ("", "harness"):
+            raise _MistakeError(node, f"imports {name}; {_ALLOWED}")
+
+
+def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
+    """Yield each import of something other than torch, the standard library and harness.methods."""
     for node in ast.walk(tree):
-        names = [one.name for one in node.names] if isinstance(node, ast.Import) else []
-        if isinstance(node, ast.ImportFrom):
+        if isinstance(node, ast.Import):
+            names = [one.name for one in node.names]
+        elif isinstance(node, ast.ImportFrom):
             names = ["." * node.level + (node.module or "")]
+        else:
+            continue
         for name in names:
             if name != "harness.methods" and name.partition(".")[0] not in {"torch", *sys.stdlib_module_names}:
-                allowed = "a method may import only torch, the standard library and harness.methods"
-                raise _MistakeError(node, f"imports {name}; {allowed}")
+                yield node, name
 
 
 def _declared(tree: ast.Module) -> tuple[ast.FunctionDef, _Needs]:

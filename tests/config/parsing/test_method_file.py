@@ -15,6 +15,7 @@ from harness.core.errors import ConfigError
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
 WITH = HEAD + "@method(predictor=False, target='online', {})\ndef f(a, b, weight: float = 1): ...\n"
+PINNED = WITH.format("requires=('einops==0.8.0',)")
 
 
 def read(tmp_path: Path, text: str) -> dict[str, object]:
@@ -47,9 +48,12 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
             "x = 1",
             r"^mine.py:1: has 0 functions with the decorator @method\(predictor=..., target=...\), but needs one",
         ),
-        ("\nimport numpy as np", r"^mine.py:2: imports numpy; a method may import only torch, the standard library"),
-        ("def f():\n    from .mine import x", r"^mine.py:2: imports .mine; "),
-        ("from harness.training import step", r"^mine.py:1: imports harness.training; "),
+        (
+            "\nimport numpy as np\n" + WITH.format(""),
+            r"^mine.py:2: imports numpy; a method may import only torch, the standard library",
+        ),
+        ("def f():\n    from .mine import x\n" + PINNED, r"^mine.py:2: imports .mine; "),
+        ("from harness.training import step\n" + PINNED, r"^mine.py:1: imports harness.training; "),
         (f"{HEAD}@method(False, 'online')\ndef f(a, b): ...", r"^mine.py:2: @method takes its arguments by name"),
         (f"{HEAD}@method(predictor=False)\ndef f(a, b): ...", r"^mine.py:2: target: is missing"),
         (f"{HEAD}@method(predictor=no, target='ema')\ndef f(a): ...", r"^mine.py:2: no must be a plain value"),
@@ -61,6 +65,7 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
         (f"{ONLINE}def f(a, b, x: float = 2 ** 3): ...", r"^mine.py:3: 2 \*\* 3 must be a plain value"),
         (WITH.format("bounds={'weigth': (0, 1)}"), r"^mine.py:3: bounds: unknown .* did you mean 'weight'"),
         (WITH.format("loss_range=(1, 0)"), r"^mine.py:3: \(1.0, 0.0\) must be \(lowest, highest\)"),
+        (WITH.format("requires=('einops>=0.8',)"), r"^mine.py:3: requires: 'einops>=0.8' must name one version"),
     ],
 )
 def test_a_mistake_is_reported_with_its_line(text: str, problem: str, tmp_path: Path) -> None:
