@@ -102,6 +102,10 @@ def test_byol_as_an_own_method_makes_the_same_updates(tmp_path: Path) -> None:
             r"mine.py: must return a scalar on cpu with a gradient, not a tensor of shape \(4, 3\) on cpu with a g",
         ),
         ("first.detach().sum()", r"not a tensor of shape \(\) on cpu with no gradient$"),
+        (
+            "first.sum().to('meta')",
+            r"must return a scalar on cpu .* not a tensor of shape \(\) on meta with a gradient$",
+        ),
         ("1.0", r"mine.py: must return a scalar on cpu with a gradient, not float$"),
         ("helper(first)", r"mine.py: line 5 \(return helper\(first\)\), line 7 \(.*\): RuntimeError: mat1 and mat2"),
     ],
@@ -112,6 +116,14 @@ def test_mistakes_at_run_time_name_the_file(result: str, problem: str, tmp_path:
     path.write_text(f"{HEAD}def mine(first, second):\n    return {result}\ndef helper(x):\n    return torch.mm(x, x)\n")
     with pytest.raises(ConfigError, match=problem):
         loss_of(path, torch.ones(4, 3), torch.ones(4, 3))
+
+
+def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
+    """Check that an error outside the loss function names the line of the method's file, and none of torch."""
+    path = tmp_path / "mine.py"
+    path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
+    with pytest.raises(ConfigError, match=r"^\S+mine.py: line 5 \(torch.nn.Dropout\(2\)\): ValueError: dropout .*$"):
+        OwnMethod(own(path).objective, path)
 
 
 def importing_yaml(folder: Path, pin: str) -> Path:
