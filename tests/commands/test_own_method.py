@@ -111,3 +111,15 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
     assert [rows[0], *rows[2:]] == ["Method", *together]
+
+
+@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+def test_the_sweep_of_the_examples(profile: str) -> None:
+    """Check that the short examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
+    assert main(["sweep", str(EXAMPLES["vicreg"].with_name("four_methods.yaml")), "--profile", profile, "--plan"]) == 0
+    rows = {m.cell: m.pretraining for m in expand("four-methods", profile).members if m.pretraining}
+    assert list(rows) == ["byol_r50_300ep", "simclr_r50_300ep", *EXAMPLES]
+    assert run_key(rows["byol_r50_300ep"]) in expand("5b", profile, cell="byol").runs()
+    for name, path in EXAMPLES.items():
+        assert rows[name].objective.method.name == name
+        assert len(path.read_text().splitlines()) < 30

@@ -1,0 +1,6 @@
+# Barlow Twins and VICReg beside BYOL and SimCLR: harness sweep examples/methods/four_methods.yaml
+# The two own methods use the networks, augmentations and optimizer of BYOL's recipe, which is not tuned for them.
+sweep: four-methods
+recipe: byol_r50_300ep
+beside: [simclr_r50_300ep, barlow_twins.py, vicreg.py]
+test: all   # the table describes the methods, and nothing is chosen by it
