@@ -21,6 +21,7 @@ ROOTS = {kind: roots(kind) for kind, cls in kinds().items() if issubclass(cls, R
 # Code that imports encoders is listed too, because the key of an imported encoder depends on a hash of its tensors.
 MAKES_NO_NUMBER = (
     "harness.evaluation.tasks.knn.online_knn",  # used to observe pretrainings
+    "harness.evaluation.tasks.knn.online_images",  # used to observe pretrainings
     "harness.evaluation.tasks.knn.NEIGHBOURS",  # used to observe pretrainings
     "harness.evaluation.tasks.knn.TEMPERATURE",  # used to observe pretrainings
     "harness.models.checkpoints.conventions.DEEPMIND",  # used to import encoders

@@ -8,9 +8,15 @@ from pathlib import Path
 import pytest
 import torch
 
+from harness.config.expansion.expand import expand
+from harness.config.expansion.profile import read_profile
+from harness.config.parsing.declarations import profile_names, table_ids
+from harness.config.specs.datasets import DATASETS
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.tasks.knn import online_knn
-from harness.training.pretraining import Pretraining
+from harness.evaluation.tasks.knn import online_images, online_knn
+from harness.launch.planning.cost_model import costs
+from harness.models.resnet import ResNet
+from harness.training.pretraining import MEASUREMENTS, Pretraining
 from harness.training.process_group import Ranks
 from tests.support.recorded_run import run
 from tests.support.small_pretrainings import BYOL, pretrain
@@ -44,3 +50,27 @@ def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
         notes: list[str] = []
         assert online_knn(SPEC, lacking, ONE, notes.append) is None
         assert notes == ["no kNN accuracy is reported, because digits lacks class labels or held-out images"]
+
+
+@pytest.mark.parametrize("profile", [name for name in profile_names() if read_profile(name)[0].machine != "cpu"])
+def test_measurements_cost_less_than_one_percent(profile: str) -> None:
+    """Check by the planner's costs that all measurements need less than 1 % of any pretraining on GPUs."""
+    specs, known = {m.pretraining for table in table_ids() for m in expand(table, profile, seeds=1).members}, costs()
+    for spec in (one for one in specs if one and one.objective.name != "supervised"):
+        work, facts = spec.work(known, {}), DATASETS[spec.data.dataset]
+        encoder, forward = known.encoder(work.form)
+        bank, scored = min(facts.images("train"), online_images(spec)), facts.images("valid")
+        assert MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
+
+
+@pytest.mark.parametrize(("most", "bank"), [(None, 1097), (300, 300)])
+def test_the_images_of_a_measurement(
+    most: int | None, bank: int, digits: Dataset, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a measurement keeps to its limit, and that all digits are within the limit even for one epoch."""
+    if most:
+        monkeypatch.setattr("harness.evaluation.tasks.knn.online_images", lambda _spec: most)
+    encoder, seen = ResNet("resnet_tiny"), []
+    encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
+    online_knn(SPEC, digits, ONE, pytest.fail)(encoder)
+    assert sum(seen) == bank + len(digits.indices("valid"))

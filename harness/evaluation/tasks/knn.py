@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from harness.config.specs.datasets import DATASETS
 from harness.config.specs.pretraining import Precision, Pretrain
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.protocol.feature_cache import NotFiniteError
@@ -103,6 +104,16 @@ def evaluate(spec: Knn, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: S
     return choose_by_top1(spec.evaluation, data, tried, classifier.scores, seal, ranks)
 
 
+def online_images(spec: Pretrain) -> int:
+    """Return how many images of a split a measurement during a pretraining uses at most.
+
+    Training on an image costs at least six forward passes. Ten measurements, each on 1/200 as many images as the whole
+    training, therefore cost less than 1 % of it. Very short trainings pay more, so that enough neighbours remain.
+    """
+    facts = DATASETS[spec.data.dataset]
+    return max(10_000, spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid"))
+
+
 def online_knn(
     spec: Pretrain, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
 ) -> Callable[[ResNet], dict[str, float]] | None:
@@ -114,6 +125,7 @@ def online_knn(
     if dataset.facts.record != "class" or not dataset.manifest.counts["valid"]:
         note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
         return None
+    dataset = replace(dataset, excerpt=dataset.excerpt or online_images(spec))
 
     def accuracies(encoder: ResNet) -> dict[str, float]:
         groups = {id(layer.group): layer.group for layer in norms(encoder)}  # process groups cannot be copied
