@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import itertools
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 from harness.cli import main
 from harness.config.expansion.expand import expand
 from harness.launch.site import read_site
+from harness.reporting.figures import sweep_figure
 from harness.tracking.record import Record
 from tests.support import copy_declarations
 
@@ -115,6 +117,24 @@ def test_all_test_results_on_request(
     assert main(["report", "open"]) == 0
     assert table(tmp_path, "open") == [("tau_base0.9", "valid.top1", 50.0), ("tau_base0.9", "top1", 51.0)]
     assert used == [tmp_path / "experiments" / "open" / "laptop"]
+
+
+def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that each panel shows all held-out scores, and their means over the other two settings."""
+    drawn = []
+    monkeypatch.setattr(sweep_figure, "saved", lambda draw, _name: drawn.append(draw()) or {})
+    assert main(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine", "--plan"]) == 0
+    cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
+    finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})
+    assert main(["report", "mine"]) == 0
+    (figure,) = drawn
+    assert {panel.get_xlabel(): panel.lines[0].get_xydata().tolist() for panel in figure.axes} == {
+        "tau_base": [[0.9, 51.5], [0.99, 55.5]],
+        "base_lr": [[0.2, 52.5], [0.4, 54.5]],
+        "epochs": [[4, 53.0], [8, 54.0]],
+    }
+    for panel in figure.axes:
+        assert sorted(point.get_ydata()[0] for point in panel.lines[1:]) == list(range(50, 58))
 
 
 def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
