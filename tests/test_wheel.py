@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import csv
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -13,7 +15,7 @@ import pytest
 
 import harness
 from harness.launch.site import commit
-from tests.support import CHECKOUT, copy_declarations
+from tests.support import CHECKOUT, FAIR_RAY, copy_declarations
 
 BUILD = "import sys; from setuptools.build_meta import build_wheel; build_wheel(sys.argv[1])"
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")
@@ -83,3 +85,29 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
     assert str(built) in reported.splitlines()[-1]
     assert (tmp_path / built).exists()
     assert files(installed) == before
+
+
+@pytest.mark.ray
+@pytest.mark.long
+@pytest.mark.timeout(1800)  # uv may have to download torch
+def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> None:
+    """Check that the extra `all` names every package that a sweep needs, from the training to the page."""
+    ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE", "PYTHON", "VIRTUAL_ENV")
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)} | FAIR_RAY
+
+    def execute(*words: str | Path) -> None:
+        done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    versions = re.findall(r"^\w[^\\\n]+", (CHECKOUT / "requirements.lock").read_text(), re.MULTILINE)
+    (tmp_path / "versions.txt").write_text("\n".join(versions))
+    (wheel,), uv = installed.glob("*.whl"), Path(sys.executable).with_name("uv")
+    execute(uv, "venv", "--python", sys.executable, "venv")
+    execute(uv, "pip", "install", "--python", "venv/bin/python", "--constraint", "versions.txt", f"{wheel}[all]")
+    short = ["--set", "schedule.epochs=3", "--set", "evaluate.epochs=2"]
+    execute("venv/bin/harness", "sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", *short, "--name", "a")
+    folder = tmp_path / ".harness" / "experiments" / "a" / "laptop"
+    rows = csv.DictReader((folder / "a.csv").read_text().splitlines())
+    assert [row["status"] for row in rows if row["cell"] == "tau_base0.9"] == ["complete", "complete"]
+    assert {Path("index.html"), Path("a.svg")} < files(folder)
+    shutil.rmtree(tmp_path / "venv")  # pytest would keep these gigabytes
