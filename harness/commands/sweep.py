@@ -14,6 +14,7 @@ from harness.commands.plan import plan as show_plan
 from harness.commands.run import run
 from harness.commands.screen import grid, print_grid, say
 from harness.config.expansion.expand import declared_cells, expanded
+from harness.config.parsing.declarations import names_of
 from harness.config.parsing.sweeps import (
     OPTIONS,
     SweepDocument,
@@ -139,12 +140,13 @@ def _declared(options: SweepOptions) -> str | None:
 def composed(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
     """Return the sweep with the given declaration.
 
-    By default, it is named after its recipes or encoders, its methods and the varied settings; the name of a search
-    ends in `search`. The paths of own methods are relative to the working directory.
+    By default, it is named after its recipes or encoders, its methods, its dataset and the varied settings; the name
+    of a search ends in `search`. The paths of own methods are relative to the working directory.
     """
     parts = [str(told["recipe"])] if "recipe" in told else ["evaluate", *told["encoders"]]
     named = [*filter(None, [told.get("method")]), *told.get("beside", ())]
     parts += [Path(name).stem if is_method(name) else name for name in named]
+    parts += [str(told["data"])] if told.get("data") else []
     if told.get("method"):
         told = {**told, "method": str(Path(told["method"]).resolve())}
     if told.get("beside"):
@@ -152,7 +154,9 @@ def composed(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, Swee
     over = told.get("search", {}).get("over", {})
     settings = (*told.get("grid", ()), *told.get("paired", ()), *over)
     parts += [setting.rpartition(".")[2] for setting in settings]
-    name = name or "-".join((*parts, "search") if over else parts)
+    if over or len(parts) == 1:  # the name of the recipe alone is not allowed
+        parts.append("search" if over else "sweep")
+    name = name or "-".join(parts)
     return read_sweep(declaration(name), typed=yaml.safe_dump({"sweep": name, **told}, sort_keys=False))
 
 
@@ -176,6 +180,8 @@ def declare(declared: SweepFile, document: SweepDocument, profile: str) -> str:
 
 def _check(declared: SweepFile, document: SweepDocument, profile: str) -> None:
     """Raise ConfigError if any run of a sweep has a wrong setting, or if its cells cannot be compared."""
+    if declared.sweep in names_of("recipes"):  # `harness sweep RECIPE` would from then on mean this sweep
+        raise document.error("sweep", f"'{declared.sweep}' is the name of a recipe; choose another name")
     method_files(declared, document)  # checks the names of the files
     sweep_layout(declared, document, expanded(*as_table(declared, document), profile))
 

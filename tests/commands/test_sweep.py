@@ -146,6 +146,14 @@ def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.Captur
     assert "| simclr_r50_300ep | 50.0" in capsys.readouterr().out
 
 
+def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
+    """Check that a recipe can be used again after a sweep without a name and without varied settings."""
+    for options in ([], ["--data", "digits"], GRID[:2]):
+        assert main(["sweep", "byol_r50_300ep", *options, "--plan"]) == 0
+    names = {path.name for path in (tmp_path / "experiments").iterdir()}
+    assert names == {f"byol_r50_300ep-{end}" for end in ("sweep", "digits", "tau_base")}
+
+
 def test_a_sweep_from_a_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that --write writes a file from which the same sweep can be started, and that sweeps are listed."""
     assert main(["sweep", "byol_r50_300ep", *GRID, "--name", "mine", "--write", "mine.yaml"]) == 0
@@ -182,6 +190,7 @@ def test_a_sweep_from_a_file(tmp_path: Path, capsys: pytest.CaptureFixture[str])
         (["byol_r50_300ep", "--grid", "a=1", "--grid", "a=2"], "--grid a: is given twice"),
         (["known", "--seeds", "2"], "known already says what to compare; leave out --seeds, or name a recipe"),
         (["byol_r50_300ep", "--name", "known", "--seeds", "2"], "sweep 'known' exists with other settings"),
+        (["byol_r50_300ep", "--name", "byol_r50_300ep"], "--name: sweep: 'byol_r50_300ep' is the name of a recipe"),
         (["none.yaml"], "none.yaml does not exist"),
     ],
 )
