@@ -216,6 +216,12 @@ def test_an_unwritable_folder(options: list[str], remedy: str, capsys: pytest.Ca
     assert remedy in line
 
 
+def test_fewer_epochs_than_the_warm_up(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the error says what to do, because the file that it names may be part of the installed package."""
+    assert main(["sweep", "byol_r50_300ep", "--set", "schedule.epochs=1", "--plan"]) == 2
+    assert "set it together with schedule.epochs" in capsys.readouterr().err
+
+
 def test_runs_of_a_sweep_are_kept(
     write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -195,7 +195,8 @@ def _check_schedule(schedule: Schedule) -> None:
         problem = f"{schedule.statistics_batch} does not divide the update batch of {schedule.update_batch}"
         raise StructureError("schedule.statistics_batch", problem)
     if not 0 <= schedule.warmup_epochs <= schedule.epochs:
-        raise StructureError("schedule.warmup_epochs", f"must lie between 0 and the {schedule.epochs} epochs")
+        problem = f"must lie between 0 and the {schedule.epochs} epochs, not {schedule.warmup_epochs}"
+        raise StructureError("schedule.warmup_epochs", f"{problem}; set it together with schedule.epochs")
 
 
 _LACKING: dict[RecordType, str] = {
