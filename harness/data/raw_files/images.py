@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 from PIL import Image as Pictures
+from PIL import UnidentifiedImageError
 
 from harness.core.errors import DataError, first_line
 from harness.data.storage import source
@@ -76,6 +77,8 @@ def _opened(data: bytes) -> Pictures.Image:
         return Pictures.open(io.BytesIO(data), formats=FORMATS)
     except MemoryError:  # running out of memory does not mean that this image is broken
         raise
+    except UnidentifiedImageError as error:  # its message has only the address of a Python object
+        raise DataError("it is not an image that can be decoded (unknown format)") from error
     except Exception as error:  # every image format raises its own types of errors
         raise DataError(f"it is not an image that can be decoded ({first_line(error)})") from error
 

@@ -135,7 +135,7 @@ def test_a_jpeg_that_decodes_with_a_warning_is_converted() -> None:
     ("image", "words"),
     [
         (b"", "is empty"),
-        (b"GIF? no", "not an image that can be decoded"),
+        (b"GIF? no", r"not an image that can be decoded \(unknown format\)"),
         (jpeg(PIXELS)[: len(jpeg(PIXELS)) // 2], "cannot be decoded"),
         (saved(Image.fromarray(PIXELS), "PNG")[:3000], "cannot be decoded"),
         (PIXELS[..., 0], "not uint8"),
