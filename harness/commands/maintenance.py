@@ -92,7 +92,10 @@ def export_results(file: Path) -> int:
     store, plans = open_store(site), all_plans(site)
     _synced(store, site, plans)
     keys = set().union(*(plan.keys() for plan in plans))
-    written = write_results_file(file, Live(store, site.runs), keys, commit())
+    try:
+        written = write_results_file(file, Live(store, site.runs), keys, commit())
+    except OSError as error:
+        raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
     size = file.stat().st_size / 1e6
     say(f"{written} runs in {file}, {size:.1f} MB; `harness report --from {file}` rebuilds the tables")
     return 0

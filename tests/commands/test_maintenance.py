@@ -114,3 +114,14 @@ def test_more_seeds_than_declared(
     assert main(["export-results", str(tmp_path / "results.json")]) == 0
     assert set(ResultsFile(tmp_path / "results.json").keys()) == keys
     assert len(keys) == 10
+
+
+def test_results_to_an_unwritable_folder(
+    elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a results file that cannot be written gives one line and exit code 2."""
+    monkeypatch.setattr("harness.commands.maintenance.all_plans", lambda _site: [])  # planning takes seconds
+    (elsewhere / "file").touch()
+    assert main(["export-results", "file/results.json"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith("harness: file/results.json cannot be written")
