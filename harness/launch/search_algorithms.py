@@ -9,8 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from harness.config.parsing.search_space import Range, Search, space
-from harness.config.specs.metrics import RUNG_METRICS
+from harness.config.parsing.search_space import RUNG_METRICS, Range, Search, space
 from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from harness.config.specs.metrics import RUNG_METRICS
 from harness.core.errors import ConfigError
 
 _NUMBER = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(1-)?(log|linear|int):{_NUMBER}:{_NUMBER}")
+# the accuracies by which a search can compare trainings, and their names in the log of a training
+RUNG_METRICS = {"knn.valid.top1": "pretrain.knn_valid", "knn.valid.top5": "pretrain.knn_valid_top5"}
 
 
 @dataclass(frozen=True, kw_only=True)

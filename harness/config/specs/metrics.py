@@ -19,5 +19,3 @@ METRICS.update(
         Metric("split.test", "Test", "count", 0),
     )
 )
-# the accuracies by which a search can compare trainings, and their names in the log of a training
-RUNG_METRICS = {"knn.valid.top1": "pretrain.knn_valid", "knn.valid.top5": "pretrain.knn_valid_top5"}

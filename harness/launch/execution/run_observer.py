@@ -17,7 +17,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING
 
-from harness.config.specs.metrics import RUNG_METRICS
+from harness.config.parsing.search_space import RUNG_METRICS
 from harness.core.file_io import write_whole
 from harness.tracking.metric_log import MetricLog
 
