@@ -205,7 +205,7 @@ def _environment(context: RunContext, world: int) -> dict[str, object]:
     device = torch.device(context.device)
     gpu = {"gpu_share": context.gpu_share} if is_accelerator(device) else {}
     if device.type == "cuda":
-        gpu["cudnn"] = torch.backends.cudnn.version()  # type: ignore[no-untyped-call]
+        gpu["cudnn"] = torch.backends.cudnn.version()
     return gpu | {
         "python": platform.python_version(),
         "torch": torch.__version__,
