@@ -18,6 +18,7 @@ from harness.models.resnet import ResNet
 KEPT = 2
 # loading a checkpoint raises one of these errors if the file is damaged, cut off, empty, or filled with zeros
 UNREADABLE = (RuntimeError, EOFError, OSError, KeyError, ValueError, pickle.UnpicklingError, zipfile.BadZipFile)
+_FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 
 
@@ -82,6 +83,9 @@ class Checkpoints:
 def _verify(path: Path) -> None:
     """Raise BadZipFile if a checkpoint does not match the checksums in its file, which torch.load does not compare."""
     with zipfile.ZipFile(path) as archive:
+        # The list of contents has no checksum. If it marks a tensor as a folder, torch returns uninitialised memory.
+        if any(one.compress_type != zipfile.ZIP_STORED or one.external_attr & _FOLDER for one in archive.infolist()):
+            raise zipfile.BadZipFile("the list of contents has changed since it was written")
         damaged = archive.testzip()
     if damaged is not None:
         raise zipfile.BadZipFile(f"{damaged} has changed since it was written")

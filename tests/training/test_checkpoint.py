@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import resource
 from collections.abc import Callable
 from pathlib import Path
@@ -94,3 +95,27 @@ def test_a_full_disk_is_reported(tmp_path: Path) -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
     assert [path.name for path in tmp_path.iterdir()] == ["checkpoint-000000001.pt"]
+
+
+@pytest.mark.long
+def test_no_bit_of_the_list_of_contents_changes_a_checkpoint(tmp_path: Path) -> None:
+    """Check every bit of the zip file's central directory, which has no checksum."""
+    checkpoints = Checkpoints(tmp_path, lambda _: None)
+    newest = checkpoints.save(2, {"weight": torch.arange(64.0)})
+    whole = newest.read_bytes()
+    for place, bit in itertools.product(range(whole.index(b"PK\x01\x02"), len(whole)), range(8)):
+        newest.write_bytes(whole[:place] + bytes([whole[place] ^ 1 << bit]) + whole[place + 1 :])
+        if (found := checkpoints.latest()) is not None:
+            assert (found[0], found[1]["weight"].tolist()) == (2, list(range(64))), f"bit {bit} of byte {place}"
+            found[1]["weight"].zero_()  # a tensor that torch does not fill could get this memory
+
+
+@pytest.mark.parametrize(("field", "bit"), [(10, 0x08), (38, 0x10)], ids=["compressed", "folder"])
+def test_a_tensor_that_is_listed_wrongly_is_not_read(tmp_path: Path, field: int, bit: int) -> None:
+    """Check that a checkpoint is skipped if a changed bit marks a tensor as compressed or as a folder."""
+    checkpoints = Checkpoints(tmp_path, lambda _: None)
+    newest = checkpoints.save(2, {"weight": torch.arange(64.0)})
+    content = bytearray(newest.read_bytes())
+    content[content.rindex(b"PK\x01\x02", 0, content.rindex(b"/data/0")) + field] ^= bit
+    newest.write_bytes(content)
+    assert checkpoints.latest() is None
