@@ -119,7 +119,7 @@ def abandoned(folder: Path) -> bool:
     A process of this machine counts as dead when it has ended. A process of any machine counts as dead if repeated
     calls of this function see no renewal of its lease for TIMEOUT_SECONDS.
     """
-    beat, now = _last_beat(folder), time.monotonic()
+    beat, now = last_beat(folder), time.monotonic()
     if beat is None:
         return True
     if folder not in _seen or _seen[folder][0] != beat:
@@ -131,10 +131,10 @@ def abandoned(folder: Path) -> bool:
 def abandoned_among(folders: Iterable[Path]) -> set[Path]:
     """Return the folders in which no process works, after waiting until the leases of all other folders are renewed."""
     unknown, dead = set(folders), set[Path]()
-    first = {folder: _last_beat(folder) for folder in unknown}
+    first = {folder: last_beat(folder) for folder in unknown}
     while unknown:
         dead |= {folder for folder in unknown if abandoned(folder)}
-        unknown -= dead | {folder for folder in unknown if _last_beat(folder) != first[folder]}
+        unknown -= dead | {folder for folder in unknown if last_beat(folder) != first[folder]}
         if unknown:
             time.sleep(HEARTBEAT_SECONDS / 10)
     return dead
@@ -146,14 +146,14 @@ def seems_abandoned(folder: Path) -> bool:
     Because the clocks of this machine and of the storage may differ, a lease counts as expired only after some extra
     minutes.
     """
-    beat = _last_beat(folder)
+    beat = last_beat(folder)
     if beat is None or time.time() - beat / 1e9 > TIMEOUT_SECONDS + CLOCKS_APART_SECONDS:
         return True
     owner = read_owner(folder)
     return owner is not None and owner.gone
 
 
-def _last_beat(folder: Path) -> int | None:
+def last_beat(folder: Path) -> int | None:
     """Return when a lease was last renewed, in ns on the clock of the storage; None if there is no lease.
 
     The file is opened because an NFS client then asks the server for the time; otherwise, the client may return a time

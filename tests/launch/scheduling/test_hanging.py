@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import pytest
@@ -16,10 +16,11 @@ import pytest
 from harness.core.file_io import process_space
 from harness.launch.execution.run_observer import RunProgress
 from harness.tracking.attempt import Attempt
-from harness.tracking.lease import Owner, _began
+from harness.tracking.lease import LEASE, Owner, _began, write_lease
 from harness.tracking.record import Runs
 
 pytest.importorskip("ray.tune")
+from harness.launch.ray_cluster import joined, kill_process
 from harness.launch.scheduling.hanging import LOOK_SECONDS, HangingRuns
 
 
@@ -36,6 +37,7 @@ def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[s
         (folder / "progress.json").write_text(json.dumps(asdict(seen)))
         for _ in range(round(hours * 3600 / LOOK_SECONDS)):
             now[0] += LOOK_SECONDS
+            os.utime(folder / LEASE, (now[0], now[0]))
             hanging.on_step_begin(0, trials)
         return len(killed)
 
@@ -59,3 +61,42 @@ def test_a_frozen_process_can_be_killed() -> None:
         assert process.poll() is None
         Owner("here", process.pid, _began(process.pid), process_space()).kill()
         assert process.wait(60) == -signal.SIGKILL
+
+
+@pytest.mark.parametrize("scoring", [False, True], ids=["starting", "scoring"])
+def test_a_process_that_does_not_renew_its_lease_is_ended(
+    runs: Runs, hold: Callable[[str], Attempt], scoring: bool
+) -> None:
+    """Check that a process is ended if it freezes at a time at which no updates are expected."""
+    attempt, now, killed, said = hold("run"), [0.0], list[Owner](), list[str]()
+    attempt.release()
+    write_lease(attempt.folder)  # nothing renews this lease
+    if scoring:
+        seen = RunProgress(done=100, total=100, updates_per_s=1.0, spent_s=0.0, time_unix_s=0.0)
+        (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen)))
+    hanging = HangingRuns(runs, said.append, killed.append, lambda: now[0])
+
+    def look(times: int) -> list[Owner]:
+        for _ in range(times):
+            now[0] += 100 * LOOK_SECONDS  # only the number of looks counts
+            hanging.on_step_begin(0, [SimpleNamespace(status="RUNNING", config={"key": "run"})])
+        return killed
+
+    assert look(15) == []
+    os.utime(attempt.folder / LEASE, (1, 1))
+    assert look(15) == []
+    assert look(1) == [Owner.this_process()]
+    assert "no sign of life for 15" in said[0]
+
+
+@pytest.mark.ray
+@pytest.mark.long
+def test_ray_ends_a_frozen_process_on_its_node() -> None:
+    """Check that the node that a lease names ends a process that was stopped and is never continued."""
+    with joined(None), subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
+        try:
+            process.send_signal(signal.SIGSTOP)
+            kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
+            assert process.wait(60) == -signal.SIGKILL
+        finally:
+            process.kill()
