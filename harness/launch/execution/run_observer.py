@@ -157,7 +157,7 @@ def read_progress(folder: Path) -> RunProgress | None:
     try:
         raw = json.loads((folder / "progress.json").read_text(encoding="utf-8"))
         return RunProgress(**raw)
-    except (OSError, json.JSONDecodeError, TypeError):
+    except (OSError, ValueError, TypeError):
         return None
 
 

@@ -107,3 +107,9 @@ def test_a_resumed_run_reports_each_step_once(tmp_path: Path) -> None:
     assert [(point.step, point.metrics["loss"]) for point in points] == [(10, 10.0), (20, 20.0), (30, 33.0)]
     for line in (tmp_path / "spool.jsonl").read_text().splitlines():
         json.loads(line)
+
+
+def test_damaged_progress_is_ignored(tmp_path: Path) -> None:
+    """Check that a progress file that is not text stops neither a run nor the sweep that watches it."""
+    (tmp_path / "progress.json").write_bytes(b'{"d\xefne": 1}')
+    assert read_progress(tmp_path) is None
