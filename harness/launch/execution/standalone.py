@@ -17,6 +17,7 @@ from harness.config.specs.kinds import Run, Spec, Subject, spec_from, subject_of
 from harness.config.specs.pretraining import Pretrain
 from harness.core.errors import ConfigError, first_line
 from harness.core.file_io import read_bounded
+from harness.core.redact import one_line
 from harness.launch.context import RunContext, online_classifier, online_knn, requested_scratch
 from harness.launch.execution.run import DiskFullError, execute
 from harness.launch.stop_signals import StopSignal, say
@@ -66,7 +67,7 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
             raise ConfigError(str(error)) from None
     print(f"{record.state}: {runs.folder(key)}")
     for note in record.notes:
-        print(f"note: {note}")
+        print(f"note: {one_line(note)}")
     for name, value in {**record.results, **record.flags}.items():
         print(f"  {name}: {value:g}")
     return 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -122,3 +123,12 @@ def test_only_torch_is_imported() -> None:
     )
     done = subprocess.run([sys.executable, "-c", program], cwd=CHECKOUT, capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [f"{module} []" for module in modules]
+
+
+def test_notes_cannot_control_the_terminal(
+    tiny: Tiny, write: Callable[..., object], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that control characters in the notes of a run are printed escaped."""
+    write(tiny[0], "done", notes=("\x1b[2J\ndone",))
+    assert train(written(tiny[0], tmp_path), "cpu", 1, tmp_path, None) == 0
+    assert "note: \\x1b[2J\\ndone\n" in capsys.readouterr().out
