@@ -8,6 +8,7 @@ import os
 import shutil
 import socket
 import stat
+import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -123,13 +124,26 @@ class Copies:
 
 
 def _private(scratch: Path) -> Path:
-    """Return the folder of this user in `scratch`, after checking that no other user can read it or write to it."""
-    folder = scratch / f"harness-{os.getuid()}"
-    folder.mkdir(mode=0o700, exist_ok=True)
-    found = folder.lstat()
-    if found.st_uid != os.getuid() or found.st_mode & 0o077 or not stat.S_ISDIR(found.st_mode):
-        raise NoCopyError(f"{folder} is open to other users; delete it")
+    """Return the oldest folder for copies that only this user can enter; if there is none, create one.
+
+    The name ends in random letters, so that no other user can take it first. The time in the name lets processes that
+    start together agree on one folder; at worst, a dataset is copied twice.
+    """
+    prefix = f"harness-{os.getuid()}"
+    if not any(map(_is_private, scratch.glob(f"{prefix}*"))):
+        made = Path(tempfile.mkdtemp(prefix=f"{prefix}-{time.time_ns()}-", dir=scratch))
+        if not _is_private(made):
+            made.rmdir()
+            raise NoCopyError("new folders there are open to other users")
+    folder = min(filter(_is_private, scratch.glob(f"{prefix}*")), default=None)
+    if folder is None:
+        raise NoCopyError("its folders cannot be listed")
     return folder
+
+
+def _is_private(folder: Path) -> bool:
+    found = folder.lstat()
+    return found.st_uid == os.getuid() and not found.st_mode & 0o077 and stat.S_ISDIR(found.st_mode)
 
 
 def _whole(copy: Path, stated: dict[str, Any]) -> bool:

@@ -107,14 +107,23 @@ def test_a_run_reads_the_copy(
         execute(write_spec(elsewhere[1], spec), replace(place, runs=str(elsewhere[1].path)))
 
 
-def test_a_folder_that_others_can_write_is_not_read(
-    shared: Path, scratch: Path, opened: Callable[..., Dataset], observer: RunObserver
-) -> None:
-    """Check that runs read no copies from a folder to which other users can write."""
-    (scratch / f"harness-{os.getuid()}").mkdir(mode=0o777)
-    (scratch / f"harness-{os.getuid()}").chmod(0o777)
-    assert opened().beton("train") == shared / "digits" / "train.beton"
-    assert "is open to other users; delete it" in observer.notes[0]
+def test_a_folder_that_others_can_write_is_not_read(scratch: Path, opened: Callable[..., Dataset]) -> None:
+    """Check that copies get a new private folder if other users can write to the old one, or have made a link."""
+    old = opened().beton("train").parents[2]
+    old.chmod(0o777)
+    (scratch / "other").mkdir(mode=0o700)
+    (scratch / f"harness-{os.getuid()}-0").symlink_to(scratch / "other")
+    new = opened().beton("train").parents[2]
+    assert new != old
+    assert (new.parent, new.lstat().st_mode) == (scratch, 0o40700)
+
+
+def test_the_name_of_the_folder_cannot_be_guessed(opened: Callable[..., Dataset]) -> None:
+    """Check that later runs find the folder of the copies, but that nobody can take its name in advance."""
+    first = opened().beton("train")
+    assert opened().beton("train") == first
+    shutil.rmtree(first.parents[2])
+    assert opened().beton("train") != first
 
 
 def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
