@@ -211,5 +211,6 @@ def _shown(dataset: Dataset, split: str) -> NDArray[np.int64]:
 
 def _flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
     """Return which classes each image of a split shows, as flags (images, classes)."""
-    file = Beton(dataset.beton(split))
-    return np.stack([decode_labels(file.target(position)) for position in dataset.indices(split).tolist()])
+    file, positions = Beton(dataset.beton(split)), dataset.indices(split)
+    file.verify(positions)
+    return np.stack([decode_labels(file.target(position)) for position in positions.tolist()])

@@ -341,3 +341,12 @@ def shared(spec: Finetune, digits: Dataset, _folder: Path) -> dict[str, Any]:
 def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: Finetune, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and held-out scores as one rank."""
     same_on_two_ranks(shared, tmp_path, spec, digits)
+
+
+def test_changed_labels_are_noticed(voc: Dataset, tmp_path: Path) -> None:
+    """Check that the chance level is not computed from labels in which a bit has changed."""
+    content = bytearray(voc.beton("valid").read_bytes())
+    content[Beton(voc.beton("valid"))._target_starts[voc.indices("valid")[0]]] ^= 1
+    (tmp_path / "train.beton").write_bytes(content)
+    with pytest.raises(DataError, match="have changed since they were written"):
+        chance(replace(voc, nearest=lambda _: tmp_path / "train.beton"), "valid")
