@@ -6,6 +6,7 @@ The files also contain checksums, which are stored directly before FFCV's table 
 from __future__ import annotations
 
 import os
+import weakref
 import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -40,6 +41,14 @@ PLACE = np.dtype([("sample", "<u8"), ("start", "<u8"), ("size", "<u8")])
 CHECKED = 1  # value that marks a file with checksums, at a place in the header that FFCV ignores
 SAMPLES_AT = HEADER.itemsize + (1 + len(FIELDS)) * FIELD.itemsize  # where the metadata of the images begins in the file
 
+_open: weakref.WeakSet[Beton] = weakref.WeakSet()
+
+
+def forget_checks() -> None:
+    """Let all open files check each image again when it is next read; files stay open from one run to the next."""
+    for beton in _open:
+        beton._unread.fill(len(beton._checksums) > 0)
+
 
 class Beton:
     """An opened .beton file, which was checked when it was opened.
@@ -65,6 +74,7 @@ class Beton:
         self._check(int(header["table"]))
         self._checksums = self._verified(samples, int(header["table"]))
         self._unread = np.full(len(samples), len(self._checksums) > 0)
+        _open.add(self)
 
     def __len__(self) -> int:
         return len(self.labels)
@@ -91,7 +101,7 @@ class Beton:
     def verify(self, positions: np.ndarray) -> None:
         """Raise DataError if the images or targets at these positions do not match their checksums.
 
-        After an image has matched its checksum once, it is not checked again.
+        After an image has matched its checksum once, it is not checked again until `forget_checks` is called.
         """
         changed = []
         for position in positions[self._unread[positions]].tolist():

@@ -23,6 +23,7 @@ from harness.config.parsing.method_file import COPY
 from harness.config.specs.datasets import find_own
 from harness.config.specs.kinds import Run
 from harness.config.specs.pretraining import Pretrain
+from harness.data.storage.beton import forget_checks
 from harness.evaluation.protocol.scorer import Scorer, own_accuracy
 from harness.evaluation.protocol.seal import ScoredTask, Seal
 from harness.evaluation.tasks.knn import online_knn
@@ -64,6 +65,7 @@ def execute(
     the file context.stop. A stop does not change the run's record, and the run can be resumed.
     """
     torch.set_num_threads(context.threads)
+    forget_checks()
     find_own(Path(context.data))
     runs, begun = Runs(Path(context.runs)), list[ActiveRun]()
     try:
