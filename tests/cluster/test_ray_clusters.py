@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +31,7 @@ def starts(config: dict[str, Any]) -> dict[str, dict[str, Any]]:
     """Return the options of `ray start` on the head and on the workers, parsed by Ray itself."""
     found = {}
     for role in ("head", "worker"):
-        (command,) = config[f"{role}_start_ray_commands"]
+        (command,) = (one for one in config[f"{role}_start_ray_commands"] if "/ray start" in one)
         words = shlex.split(command)
         begin = next(i for i, word in enumerate(words) if word.endswith("/ray"))
         assert words[begin + 1] == "start"
@@ -89,3 +90,15 @@ def test_only_workers_are_spot_machines() -> None:
     assert all(kind["node_config"]["InstanceMarketOptions"] == {"MarketType": "spot"} for kind in kinds.values())
     rules = aws["provider"]["security_group"]["IpPermissions"]
     assert [(rule["FromPort"], rule["ToPort"]) for rule in rules] == [(22, 22)], "only SSH may be open to the outside"
+
+
+@pytest.mark.parametrize("role", ["head", "worker"])
+def test_the_folder_of_ray_is_private(config: dict[str, Any], role: str, tmp_path: Path) -> None:
+    """Check that Ray's files are in a folder that only its user can enter, and that a link in its place is refused."""
+    outer, first = str(Path(starts(config)[role]["temp_dir"]).parent), config[f"{role}_start_ray_commands"][0]
+    assert outer in first
+    folder, link = tmp_path / "folder", tmp_path / "link"
+    link.symlink_to(folder)
+    codes = [subprocess.call(["sh", "-c", first.replace(outer, str(path))]) for path in (folder, folder, link)]
+    assert codes == [0, 0, 1]
+    assert folder.stat().st_mode == 0o40700
