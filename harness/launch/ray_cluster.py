@@ -224,6 +224,28 @@ def leaving() -> set[str]:
     return set(ray._private.state.state.get_draining_nodes())
 
 
+def refuse(stop: str | Path, node: str) -> None:
+    """Tell the sweep with the stop file `stop` not to use a node; unlike draining, this leaves the node to others."""
+    folder = Path(f"{stop}-refused")
+    with suppress(OSError):  # shared storage fails now and then; the next run on the node tries again
+        folder.mkdir(exist_ok=True)
+        (folder / node).touch()
+
+
+def refused(stop: str | Path) -> set[str]:
+    """Return the ids of the nodes that the sweep with the stop file `stop` must not use."""
+    try:
+        return set(os.listdir(f"{stop}-refused"))
+    except OSError:
+        return set()
+
+
+def suitable(stop: str) -> dict[str, str] | None:
+    """Return the label selector with which Ray places nothing on refused nodes; None if there are no such nodes."""
+    nodes = ",".join(sorted(refused(stop)))
+    return {"ray.io/node-id": f"!in({nodes})"} if nodes else None
+
+
 def own_node() -> str:
     """Return Ray's id of the node on which this process runs; empty if this process is not connected to Ray."""
     return str(ray.get_runtime_context().get_node_id()) if ray.is_initialized() else ""

@@ -142,15 +142,20 @@ def records(runs: Runs) -> dict[str, Record]:
     return done
 
 
+def other_torch(folder: Path) -> str:
+    """Return an entry for PYTHONPATH with which a node seems to have another version of torch."""
+    other = folder / "torch-0.0.1.dist-info"
+    other.mkdir(parents=True)
+    (other / "METADATA").write_text("Metadata-Version: 2.1\nName: torch\nVersion: 0.0.1\n")
+    return str(folder)
+
+
 @pytest.mark.slow
 def test_a_node_with_another_version_of_torch_is_refused(
     checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
 ) -> None:
     """Check that a node with another version of torch, which would change results, is refused before any run starts."""
-    other = tmp_path / "torch-0.0.1.dist-info"
-    other.mkdir()
-    (other / "METADATA").write_text("Metadata-Version: 2.1\nName: torch\nVersion: 0.0.1\n")
-    node = cluster.add_node(num_cpus=1, env_vars={"PYTHONPATH": os.pathsep.join([str(tmp_path), other_code])})
+    node = cluster.add_node(num_cpus=1, env_vars={"PYTHONPATH": os.pathsep.join([other_torch(tmp_path), other_code])})
     with drive(checkout, cluster, tmp_path / "said") as driver:
         _, complaint = driver.communicate()
     assert driver.returncode == 2, complaint
@@ -258,6 +263,28 @@ def test_a_run_leaves_a_node_that_will_be_shut_down(tmp_path: Path) -> None:
     assert points[-1].step > 100
     assert forgotten == 0, "an update was repeated, because its results were not saved"
     assert not any(line["fault"] == "run" for path in base.glob("attempts.jsonl") for line in _lines(path))
+
+
+@pytest.mark.long
+def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
+    """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
+    checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
+    nodes = Cluster(initialize_head=True, head_node_args={"num_cpus": 0})
+    command = checkout.command(*COMMAND, **reaching(nodes))
+    try:
+        nodes.add_node(num_cpus=1)
+        with said.open("w") as out, subprocess.Popen(**command, stdout=out, stderr=subprocess.PIPE) as driver:
+            (pid,) = until(lambda: owners(checkout), driver).values()
+            kill_node_of(nodes, pid)
+            late = nodes.add_node(num_cpus=8, env_vars={"PYTHONPATH": other_torch(tmp_path / "packages")})
+            until(lambda: "1 gone, 0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2], driver)
+            nodes.add_node(num_cpus=1)
+            _, complaint = driver.communicate()
+        assert psutil.pid_exists(raylet(late)), "other users of the cluster may need the node"
+    finally:
+        nodes.shutdown()
+    assert driver.returncode == 0, said.read_text() + complaint
+    assert said.read_text().count("has torch 0.0.1") == 1, "the evaluation was sent to the node too"
 
 
 @pytest.mark.slow

@@ -107,7 +107,7 @@ class Attempts:
         """Return whether the run has waited UNPLACED_SECONDS for CPUs and GPUs; tell the user when the wait begins."""
         if key not in self._unplaced_since:
             self._unplaced_since[key] = self._clock()
-            self._say(f"{self._runs.base(key)}: {error}; the run waits, and is tried again every minute")
+            self._say(f"{self._runs.base(key)}: {error}; the run waits for a place")
         return self._clock() - self._unplaced_since[key] >= UNPLACED_SECONDS
 
     def _last_checkpoint(self, key: str) -> str:

@@ -14,6 +14,7 @@ from ray.tune.search import Searcher
 
 from harness.config.specs.kinds import subject_of
 from harness.launch.planning.plan import Planned, Status
+from harness.launch.ray_cluster import suitable
 from harness.launch.scheduling.capacity import Capacity, Resources, Slot, describe_demand
 from harness.launch.scheduling.resources import Demand
 from harness.launch.scheduling.retries import Attempts
@@ -271,7 +272,9 @@ class SuggestedOrder(FIFOScheduler):
         """Return None, so that Tune starts the new trials itself, in the processes of finished trials if possible."""
 
 
-def reserved(config: dict[str, Any]) -> PlacementGroupFactory:
-    """Return the resources that Tune reserves for a trial."""
+def reserved(config: dict[str, Any], stop: str = "") -> PlacementGroupFactory:
+    """Return the resources that Tune reserves for a trial of the sweep with the stop file `stop`."""
     demand = Demand(**config["demand"])
-    return PlacementGroupFactory([DRIVER if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}])
+    bundle = DRIVER if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
+    selector = suitable(stop)
+    return PlacementGroupFactory([bundle], bundle_label_selector=[selector] if selector else None)

@@ -20,7 +20,7 @@ from harness.launch.library.garbage_collection import delete_features
 from harness.launch.live_view import LiveView
 from harness.launch.machines import Gpus, gpus_of
 from harness.launch.planning.plan import Plan, Planned, Status, status
-from harness.launch.ray_cluster import LOST_SECONDS, HeadWatchdog, anchor, connected, leaving, living, versions
+from harness.launch.ray_cluster import LOST_SECONDS, HeadWatchdog, anchor, connected, leaving, living, refused, versions
 from harness.launch.site import Site, commit
 from harness.launch.stop_signals import KEPT, DriverShutdown
 from harness.tracking.attempt import reclaim
@@ -147,7 +147,7 @@ def _tune(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, 
     # By default, Tune starts one trial after the other, which takes half an hour for hundreds of GPUs.
     os.environ.setdefault("TUNE_MAX_PENDING_TRIALS_PG", str(PENDING_TRIALS))
     tune.Tuner(
-        tune.with_resources(partial(_trial, context=context, scratch=scratch), reserved),
+        tune.with_resources(partial(_trial, context=context, scratch=scratch), partial(reserved, stop=context.stop)),
         tune_config=tune.TuneConfig(
             scheduler=SuggestedOrder(),
             search_alg=scheduler,  # the scheduler checks which runs fit on the nodes, so Tune needs no other limit
@@ -203,6 +203,7 @@ def staying(stop: Path) -> dict[str, dict[str, float]]:
     for node in gone:
         with suppress(OSError):  # shared storage fails now and then, and this function is called again after seconds
             Path(f"{stop}-{node}").touch()
+    gone |= refused(stop)
     return {node: resources for node, resources in living().items() if node not in gone}
 
 

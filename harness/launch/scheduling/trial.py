@@ -18,7 +18,7 @@ from ray.train.v2.api.exceptions import TrainingFailedError
 
 from harness.launch.context import RunContext
 from harness.launch.execution.run import execute
-from harness.launch.ray_cluster import SAME_VERSIONS, differences, own_node, versions
+from harness.launch.ray_cluster import SAME_VERSIONS, differences, own_node, refuse, suitable, versions
 from harness.launch.scheduling.resources import Demand
 from harness.launch.scheduling.retries import LostError, UnplacedError, is_loss, loss_among
 from harness.launch.scheduling.scheduler import ELSEWHERE, STOPPED
@@ -48,6 +48,7 @@ def _on_this_node(context: RunContext) -> RunContext:
     if context.stop and os.path.exists(f"{context.stop}-{node}"):
         raise UnplacedError("its node will soon be shut down")
     if differing := differences(versions(), context.versions):
+        refuse(context.stop, node)
         raise UnplacedError(f"node {socket.gethostname()} has {differing}; {SAME_VERSIONS}")
     return replace(context, node=node)
 
@@ -90,6 +91,7 @@ def _together(config: dict[str, Any], context: RunContext, demand: Demand, scrat
             use_gpu=demand.gpu > 0,
             resources_per_worker={"CPU": demand.cpus} | ({"GPU": demand.gpu} if demand.gpu else {}),
             placement_strategy="STRICT_PACK" if config["one_node"] else "PACK",
+            label_selector=suitable(context.stop),
         ),
         run_config=ray.train.RunConfig(
             name=f"train-{tune.get_context().get_trial_id()}",

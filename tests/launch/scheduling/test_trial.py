@@ -19,7 +19,7 @@ from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, Wo
 from harness.config.specs.pretraining import Pretrain
 from harness.kinds.linear import Linear
 from harness.launch.context import RunContext
-from harness.launch.ray_cluster import versions
+from harness.launch.ray_cluster import refused, versions
 from harness.launch.scheduling import trial
 from harness.launch.scheduling.resources import Demand
 from harness.launch.scheduling.retries import LostError, UnplacedError
@@ -171,6 +171,8 @@ def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_
     old = replace(place, versions={**versions(), "torch": "0.0.1"})
     with pytest.raises(UnplacedError, match=r"has torch .* instead of 0\.0\.1; install the same"):
         trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), old, "scratch")
+    assert refused(place.stop) == {"a1"}
+    assert reserved(config(CORES), place.stop) != reserved(config(CORES)), "Ray must be told to avoid the node"
     (tmp_path / "stop-a1").touch()
     with pytest.raises(UnplacedError, match="will soon be shut down"):
         trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), place, "scratch")
