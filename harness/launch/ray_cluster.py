@@ -218,8 +218,8 @@ def living() -> dict[str, dict[str, float]]:
 def leaving() -> set[str]:
     """Return the ids of the nodes that will soon be shut down, because Ray was asked to drain them.
 
-    Ray's autoscaler drains a node when it is idle or when the cloud provider takes it back; `ray drain-node` does the
-    same by hand.
+    Ray's autoscaler drains a node when it is idle, and cluster/ray/spot_notice.sh when EC2 takes it back;
+    `ray drain-node` does the same by hand.
     """
     return set(ray._private.state.state.get_draining_nodes())
 
