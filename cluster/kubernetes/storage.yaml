@@ -1,5 +1,6 @@
 # Storage that all pods share: runs with their results, and prepared datasets. Replace `shared` by a storage class to which many
 # nodes can write at once, with POSIX semantics (atomic rename, O_EXCL).
+# `home` must hold what `harness plan --profile imagenet --gpus N` predicts as needed at once.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import re
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ import jsonschema
 import kubernetes_validate
 import pytest
 
+from harness.cli import main
 from tests.support.cluster_files import KUBERNETES, documents, manifests, one, pod_templates
 
 OLDEST, NEWEST = "1.30", "1.37"  # the oldest and the newest supported version of Kubernetes
@@ -152,3 +154,18 @@ def test_only_mlflow_can_reach_postgresql() -> None:
             if policy["spec"]["podSelector"].get("matchLabels") == template["metadata"]["labels"]
         ]
         assert len(matching) == 1, f"{name} needs one network policy, but has {matching}"
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("own_checkout")
+def test_the_volumes_are_large_enough_for_all_tables(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the volumes against the plan of all tables at the paper's scale, on the GPUs that the manifests request."""
+    (cluster,) = (each for each in manifests() if each["kind"] == "RayCluster")
+    (group,) = cluster["spec"]["workerGroupSpecs"]
+    gpus = group["replicas"] * int(group["template"]["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"])
+    assert main(["plan", "--profile", "imagenet", "--gpus", str(gpus), "--json"]) == 0
+    plan = json.loads(capsys.readouterr().out)
+    needs = {"home": plan["disk"]["peak_bytes"], "data": sum(each["disk_bytes"] for each in plan["photographs"])}
+    for name, needed in needs.items():
+        size = one("PersistentVolumeClaim", name)["spec"]["resources"]["requests"]["storage"]
+        assert 0 < needed <= int(size[:-2]) * {"Gi": 2**30, "Ti": 2**40}[size[-2:]], name
