@@ -20,7 +20,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.core.errors import DataError
+from harness.core.file_io import TooLargeError, read_bounded
 
+SPARE_BYTES = 1_000_000  # room for spaces and empty lines in a list of images
 SPLITS = ("train", "valid", "test")
 
 Image = bytes | NDArray[np.uint8]  # the bytes of an image file, or RGB pixels (height, width, 3)
@@ -108,26 +110,30 @@ def balanced_subset(names: Sequence[str], labels: Numbers, numbers: Numbers, per
 def listed(path: Path, names: Sequence[str], numbers: Numbers) -> Numbers:
     """Return the images named in a text file with one name per line, such as SimCLR's list of 1 % of ImageNet.
 
-    Raises DataError if the file names an unknown image, names an image twice, or is empty.
+    Raises DataError if the file names an unknown image, names an image twice, is empty, or is far larger than a list of
+    all images.
     """
+    limit = SPARE_BYTES + sum(len(f"{name}\r\n".encode()) for name in names)
     try:
-        lines = path.read_text().splitlines()
+        lines = read_bounded(path, limit).decode().splitlines()
+    except TooLargeError as error:
+        raise DataError(f"the list of images {path} {error}", "write one file name per line") from None
     except (OSError, UnicodeDecodeError) as error:
         raise DataError(f"the list of images {path} cannot be read ({error})") from error
     known = {names[number]: number for number in numbers}
     chosen: dict[int, int] = {}  # for each chosen image, the number of the line that names it
-    strange: list[str] = []
+    strange: list[int] = []  # the numbers of the lines with unknown names
     for place, name in enumerate(map(str.strip, lines), start=1):
         if not name:
             continue
         if name not in known:
-            strange.append(f"line {place}: {name!r}")
+            strange.append(place)
             continue
         first = chosen.setdefault(known[name], place)
         if first != place:
             raise DataError(f"{path}, line {place}: {name!r} is already on line {first}; remove one of the two")
     if strange:
-        shown = ", ".join(strange[:3])
+        shown = ", ".join(f"line {place}: {lines[place - 1].strip()[:200]!r}" for place in strange[:3])
         more = f" (and {len(strange) - 3} more)" if len(strange) > 3 else ""
         are = "is" if len(strange) == 1 else "are"
         raise DataError(f"{path}, {shown}{more} {are} none of the {len(known)} images to choose from")

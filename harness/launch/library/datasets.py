@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.config.specs.datasets import DATASETS, find_own
 from harness.core.errors import ConfigError, DataError
-from harness.core.limited_process import run_limited
+from harness.core.limited_process import ROOM, run_limited
 from harness.core.parallel_map import cores
 from harness.data.preparation.prepare import add_list, add_subsets, prepare_own
 from harness.data.preparation.prepare import prepare as write
@@ -67,8 +67,14 @@ def prepare(dataset: str | None, options: PrepareOptions, site: Site, say: Say) 
         run_limited(_write, name, options, site, say, room=room, files=files)
         find_own(site.data)
     for title, file in options.lists:
-        add_list(name, site.data, title, file, say)
+        room = ROOM + BYTES_PER_IMAGE * facts_of(name).images("train+valid+test")
+        run_limited(_add_list, name, site.data, title, file, say, room=room, files=file)
     return 0
+
+
+def _add_list(name: str, data: Path, title: str, file: Path, say: Say) -> None:
+    find_own(data)  # a child process does not know the user's own datasets yet
+    add_list(name, data, title, file, say)
 
 
 def ready(names: Iterable[str], site: Site, say: Say) -> None:

@@ -11,6 +11,7 @@ from harness.cli import main
 from harness.config.specs.datasets import DATASETS, REAL
 from harness.core.errors import ConfigError, DataError
 from harness.data.storage.catalogue import CATALOGUE, prepare_command
+from harness.data.storage.prepared_dataset import open_dataset
 from harness.launch.library.datasets import absent, check_lists, counts, ready
 from harness.launch.site import Site, read_site
 
@@ -99,3 +100,14 @@ def test_missing_and_damaged_datasets(here: Site) -> None:
     assert "cannot be read" in found["dtd"].problem
     assert all(error.remedy == f"run {prepare_command(name)}" for name, error in found.items())
     assert (counts("dtd", here), counts("pets", here)) == ({}, {})
+
+
+@pytest.mark.long
+def test_an_endless_list_is_refused(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the child process that reads lists accepts a valid list, and refuses a file without an end."""
+    assert main(["prepare", "digits"]) == 0
+    few, number = here.data / "few.txt", open_dataset("digits", here.data).numbers("train")[0]
+    few.write_text((here.data / "digits" / "names.txt").read_text().splitlines()[number])
+    assert main(["prepare", "digits", "--list", f"few={few}", "--list", "endless=/dev/zero"]) == 2
+    assert "/dev/zero is larger than" in capsys.readouterr().err
+    assert (here.data / "digits" / "lists" / "few.npy").exists()
