@@ -1,14 +1,15 @@
-"""Try the possible orders of the file operations of two processes that work on the same run.
+"""Try the possible orders of the file operations of processes that work on the same run, or look at it.
 
-After each operation, the test also checks what happens if both processes are killed at this point. The test tries all
-orders in which the two processes interrupt each other at most SWITCHES times. The processes are threads that execute
-the real functions on real files, and stop before each file operation that another process could notice. Each process
-considers the other one dead, and can take over the run at any time, although the other process still continues.
+After each operation, the test also checks what happens if all processes are killed at this point. The test tries all
+orders in which the processes interrupt each other at most `most_switches` times. The processes are threads that execute
+the real functions on real files, and stop before each file operation that another process could notice. Each owner
+considers the other one dead, and can take over the run at any time, although the other owner still continues.
 """
 
 from __future__ import annotations
 
 import io
+import math
 import os
 import shutil
 import sys
@@ -30,7 +31,6 @@ from harness.tracking.record import Record, Runs
 
 KEY = "a" * 16
 STEPS = 1
-SWITCHES = 3
 FACTS: dict[str, Any] = {"key": KEY, "kind": "", "spec": {}, "environment": {}, "started_unix_s": 0.0}
 OPERATIONS = ("link", "listdir", "rename", "replace", "stat")
 PLAIN = (str, int, Path, Record, list, tuple, type(None))
@@ -173,13 +173,20 @@ def reached(runs: Runs, works: Sequence[Callable[[Runs], None]], schedule: Seque
     return state, going
 
 
+ONE, TWO = partial(work, "one"), partial(work, "two")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("works", [(partial(work, "one"), partial(work, "two")), (partial(work, "one"), look)])
-def test_every_interleaving(storage: Path, works: Sequence[Callable[[Runs], None]]) -> None:
+@pytest.mark.parametrize(
+    ("works", "most_switches"),
+    [((ONE, look), math.inf), ((ONE, TWO), 3), ((ONE, TWO, look), 1)],
+    ids=["owner and look", "two owners", "two owners and look"],
+)
+def test_every_interleaving(storage: Path, works: Sequence[Callable[[Runs], None]], most_switches: float) -> None:
     """Check after each operation that a finished run stays unchanged, and that a new process can finish the run."""
     runs, known = Runs(storage), set[tuple[object, ...]]()
-    waiting: list[tuple[tuple[int, ...], int, Record | None]] = [((), SWITCHES, None)]
+    waiting: list[tuple[tuple[int, ...], float, Record | None]] = [((), most_switches, None)]
     while waiting:
         schedule, switches, final = waiting.pop()
         state, going = reached(runs, works, schedule)
@@ -195,4 +202,5 @@ def test_every_interleaving(storage: Path, works: Sequence[Callable[[Runs], None
         work("later", runs)
         assert getattr(runs.read(KEY), "state", None) == "done", schedule
         assert steps(runs) == list(range(1, STEPS + 1)), schedule
+    print(f"{len(known)} states")
     assert len(known) > 100
