@@ -7,20 +7,26 @@ damaged in new ways each time.
 from __future__ import annotations
 
 import contextlib
+import gzip
+import importlib.util
 import io
 import json
 import os
 import re
 import shutil
+import subprocess
+import sys
 import tarfile
 import tempfile
 import zipfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -32,10 +38,12 @@ from harness.config.specs.datasets import STAND_IN
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
 from harness.data.preparation.convert import Intake, examine
+from harness.data.preparation.prepare import prepare_own
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.images import FORMATS, encode
 from harness.data.readers import imagenet
 from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of
+from harness.data.storage.source import listed
 from harness.tracking.results import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 
@@ -73,6 +81,7 @@ def pack(folder: Path) -> None:
             info.size = 1000
             tar.addfile(info, io.BytesIO(bytes(1000)))
             zipped.writestr(f"set/{name}", bytes(1000), zipfile.ZIP_DEFLATED)
+    (folder / "set.tar.gz").write_bytes(gzip.compress((folder / "set.tar").read_bytes(), mtime=0))
 
 
 def shards(folder: Path) -> None:
@@ -80,7 +89,7 @@ def shards(folder: Path) -> None:
 
 
 def unpack(folder: Path) -> None:
-    for archive in ("set.tar", "set.zip"):
+    for archive in ("set.tar", "set.tar.gz", "set.zip"):
         located(folder, "set", (archive,), "the owner's page")
         shutil.rmtree(folder / "set")
 
@@ -117,16 +126,47 @@ def imported(file: str, folder: Path) -> None:
         import_encoder(folder / file, "x", site, lambda _: None)
 
 
-def results(folder: Path) -> None:
+def results(file: str, folder: Path) -> None:
     """Write a results file into the folder, and create a checkout that defines the table of these results."""
     known = ResultsFile(CHECKOUT / "docs" / "results" / "laptop.json.gz")
-    write_results_file(folder / "results.json", known, expand("5b", "laptop", seeds=1).runs(), "c0ffee")
+    write_results_file(folder / file, known, expand("5b", "laptop", seeds=1).runs(), "c0ffee")
     os.environ["HARNESS_ROOT"] = str(folder.parent / "checkout")
-    copy_declarations(folder.parent / "checkout")
+    if not (folder.parent / "checkout").exists():
+        copy_declarations(folder.parent / "checkout")
 
 
-def reported(folder: Path) -> None:
-    _report_from(["5b"], "laptop", 1, str(folder / "results.json"))
+def reported(file: str, folder: Path) -> None:
+    _report_from(["5b"], "laptop", 1, str(folder / file))
+
+
+def own_folders(folder: Path) -> None:
+    """Write one image for each split and each of two classes."""
+    for number, split in enumerate(2 * ("train", "valid", "test")):
+        path = folder / split / str(number % 2) / ("image.png" if number % 3 else "image.jpg")
+        path.parent.mkdir(parents=True)
+        Image.new("RGB", (20, 20), (40 * number, 0, 0)).save(path)
+
+
+def own_parquet(folder: Path) -> None:
+    """Write the images of `own_folders` to a parquet file for each split."""
+    own_folders(folder)
+    for split in list(folder.iterdir()):
+        rows = [{"image": {"bytes": one.read_bytes()}, "label": one.parent.name} for one in sorted(split.glob("*/*"))]
+        pq.write_table(pa.Table.from_pylist(rows), split.with_suffix(".parquet"))
+        shutil.rmtree(split)
+
+
+def prepared_own(folder: Path) -> None:
+    with tempfile.TemporaryDirectory() as data:
+        prepare_own("mine", Path(data), lambda _: None, [str(one) for one in folder.glob("*.parquet")] or folder)
+
+
+def image_list(folder: Path) -> None:
+    (folder / "list.txt").write_text("0.JPEG\n2.JPEG\n")
+
+
+def read_list(folder: Path) -> None:
+    listed(folder / "list.txt", [f"{number}.JPEG" for number in range(FEW)], np.arange(FEW))
 
 
 def stand_in(name: str, folder: Path) -> None:
@@ -134,13 +174,16 @@ def stand_in(name: str, folder: Path) -> None:
 
 
 SETS = [f"{name}{STAND_IN}" for name, entry in CATALOGUE.items() if not entry.built_in]
+RESULTS = ("forged.json", "results.json", "results.json.gz")
 ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors", "simclr_tiny.ckpt-3.index")
 # For each kind of file: a function that writes valid files into a folder, a function that reads these files, and the
 # number of times that the files are damaged and read.
 KINDS: dict[str, list[tuple[Write, Read, int]]] = {
-    "archives": [(pack, unpack, 500)],
+    "archives": [(pack, unpack, 750)],
     "images": [(picture, encoded, 1000)],
-    "results": [(results, reported, 100)],
+    "results": [(partial(results, file), partial(reported, file), 100) for file in RESULTS],
+    "own": [(own_folders, prepared_own, 100), (own_parquet, prepared_own, 200)],
+    "lists": [(image_list, read_list, 300)],
     "datasets": [(partial(stand_in, name), partial(prepared, name), 30) for name in SETS],
     "parquet": [(shards, partial(prepared, "imagenet-stand-in"), 100)],
     "encoders": [(partial(encoder, file), partial(imported, file), 50) for file in ENCODERS],
@@ -190,7 +233,11 @@ def read_damaged(kind: str, root: Path, search: bool) -> int:
 
     Return how often a damaged file was refused.
     """
-    refused = 0
+    return sum(_read_damaged(*one, search) for one in originals(kind, root))
+
+
+def originals(kind: str, root: Path) -> Iterator[tuple[Read, Path, list[Path], int]]:
+    """Write valid files of one kind; yield each reader with its folder, the files to damage, and how often to do so."""
     for number, (write, read, examples) in enumerate(KINDS[kind]):
         folder = root / str(number)
         folder.mkdir()
@@ -198,8 +245,21 @@ def read_damaged(kind: str, root: Path, search: bool) -> int:
         read(folder)
         # If several file names differ only in their digits, like those of images, only one of these files is damaged.
         alike = {re.sub(r"\d+", "", str(path)): path for path in sorted(folder.rglob("*")) if path.is_file()}
-        refused += _read_damaged(read, folder, list(alike.values()), examples, search)
-    return refused
+        yield read, folder, list(alike.values()), examples
+
+
+def is_refused(read: Read, folder: Path, path: Path, content: bytes) -> bool:
+    """Read a folder while one of its files has another content; return whether the user gets an error message."""
+    whole = path.read_bytes()
+    path.write_bytes(content)
+    try:
+        with contextlib.redirect_stdout(io.StringIO()):
+            read(folder)
+    except (UserError, MemoryError):
+        return True
+    finally:
+        path.write_bytes(whole)
+    return False
 
 
 def _read_damaged(read: Read, folder: Path, files: list[Path], examples: int, search: bool) -> int:
@@ -212,14 +272,8 @@ def _read_damaged(read: Read, folder: Path, files: list[Path], examples: int, se
         nonlocal refused
         path = data.draw(st.sampled_from(files))
         whole = path.read_bytes()
-        path.write_bytes(data.draw(forged(whole) if path.name == "results.json" else damaged(whole)))
-        try:
-            with contextlib.redirect_stdout(io.StringIO()):
-                read(folder)
-        except (UserError, MemoryError):
-            refused += 1
-        finally:
-            path.write_bytes(whole)
+        content = data.draw(forged(whole) if path.name == "forged.json" else damaged(whole))
+        refused += is_refused(read, folder, path, content)
 
     attempt()
     return refused
@@ -237,3 +291,15 @@ def test_damaged_files_cause_no_traceback(kind: str, tmp_path: Path) -> None:
     preload = "torch" if kind == "encoders" else "numpy"
     refused = run_limited(read_damaged, kind, tmp_path, search, room=2 * ROOM, files=kind, preload=preload)
     assert refused > 0, "the damage was never noticed"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("kind", list(KINDS))
+def test_atheris_finds_no_traceback(kind: str, tmp_path: Path) -> None:
+    """Search for ten seconds for damage that causes a traceback, if atheris is installed."""
+    if importlib.util.find_spec("atheris") is None:
+        pytest.skip("no atheris here")
+    command = [sys.executable, "-m", "tests.security.fuzz", kind, "10", str(tmp_path)]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, errors="replace", check=False)
+    assert done.returncode == 0, done.stdout + done.stderr[-1000:]
