@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
-from unittest.mock import MagicMock
+from unittest.mock import MagicMock, patch
 
 import pytest
 import torch
@@ -19,7 +19,7 @@ from harness.evaluation.logistic.solver import fit_path
 from harness.kinds.linear import Linear
 from harness.launch.planning.cost_model import RESERVED_BYTES, costs, gpu_bytes
 from harness.models.norm import set_views
-from harness.models.resnet import ResNet, recompute
+from harness.models.resnet import Convolution, ResNet, recompute
 from harness.training.gpu.compiled_networks import compile_networks
 from harness.training.process_group import Ranks
 from harness.training.state import build_state
@@ -64,7 +64,8 @@ def counted(spec: Pretrain, recomputes: bool = False) -> float:
         state.views_together = True
         for network in state.networks:
             set_views(network, 2)
-    with shapes_alone:
+    # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
+    with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
         views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)
         plan, ranks = Plan(spec, 1_281_167), Ranks.join(images, images)
         update(state, plan, 0, [views], ranks)  # the first update allocates the momentum
