@@ -25,7 +25,12 @@ import numba.typed
 import numpy as np
 
 # While FFCV is imported, Python's dictionaries replace numba's, which every process would take four seconds to compile.
-with patch.object(numba.typed, "Dict", dict):
+# FFCV also starts numba's pool of threads, even for a single thread. If this happens outside the main thread, the pool
+# prints a warning at every later fork. So FFCV gets a function that starts the pool only for several threads.
+with (
+    patch.object(numba.typed, "Dict", dict),
+    patch.object(numba, "set_num_threads", lambda threads, start=numba.set_num_threads: threads > 1 and start(threads)),
+):
     import ffcv
 from ffcv.fields.bytes import BytesDecoder
 from ffcv.loader.epoch_iterator import EpochIterator

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -245,6 +246,14 @@ def test_ffcv_does_not_change_the_threads_of_torch(photos: Path, drawer: Drawer,
         assert torch.get_num_threads() == 2
     finally:
         torch.set_num_threads(before)
+
+
+@pytest.mark.slow
+def test_ffcv_does_not_start_the_threads_of_numba() -> None:
+    """Check that numba's pool of threads stays off, because it can print a warning whenever the process forks."""
+    code = "import numba, harness.data.loading.ffcv_reader; print(numba.threading_layer())"
+    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert "Threading layer is not initialized" in ended.stderr
 
 
 def test_the_draws_determine_the_number_of_views(loader: Loader) -> None:
