@@ -24,7 +24,7 @@ from harness.launch.planning.budget import Cluster, Completion, Purchase, buy, c
 from harness.launch.planning.cost_model import Speed
 from harness.launch.planning.disk_space import ONE_AT_A_TIME, kept_bytes, peak_bytes
 from harness.launch.planning.plan import Plan, Planned
-from harness.launch.planning.workers import check_precision, fewest_gpus, recomputing, workers_of
+from harness.launch.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
 from harness.launch.site import Site, read_site
 
 
@@ -212,6 +212,11 @@ def _speed_lines(made: Plan) -> list[str]:
         told.append(
             f"{machine.device}{memory}, assumed speed where nothing was measured yet: "
             f"{machine.assumed_tflops:.3g} TFLOP/s ({share})"
+        )
+    if saved := [run.cost.saved_hours for run in made.missing if run.cost.saved_hours]:
+        told.append(
+            f"sharing GPUs saves {_number(sum(saved))} {machine.device} hours in {count(len(saved), 'small run')}, "
+            f"assuming that an update takes at least {1000 * LAUNCHING_S:g} ms"
         )
     return told
 

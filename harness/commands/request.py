@@ -20,6 +20,7 @@ from harness.launch.live_view import title
 from harness.launch.machines import machine_named
 from harness.launch.planning.cost_model import Scale, speeds
 from harness.launch.planning.plan import Plan, make_plan
+from harness.launch.planning.workers import with_sharing
 from harness.launch.site import Site
 from harness.reporting.layouts.figure_layout import figure_ids, read_figure
 from harness.reporting.layouts.protocol_tables import COUNTED, DATASETS_COUNTED, Prepared
@@ -182,7 +183,7 @@ def plan_of(
     for run in made.runs:
         if run.status == "unreadable":
             _warn_of_record(run.key, site)
-    return made
+    return with_sharing(made, site.gpu_share)
 
 
 def name_changed(plan: Plan) -> None:

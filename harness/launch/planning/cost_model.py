@@ -46,7 +46,8 @@ class Scale:
 class Cost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
-    `Work` explains `temporary_bytes` and `kept_bytes`.
+    `Work` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
+    more.
     """
 
     form: Form
@@ -54,6 +55,7 @@ class Cost:
     device_hours: float
     temporary_bytes: int
     kept_bytes: int = 0
+    saved_hours: float = 0.0
 
     @property
     def disk_bytes(self) -> int:

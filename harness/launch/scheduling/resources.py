@@ -7,12 +7,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from harness.launch.machines import Gpus
-from harness.launch.planning.cost_model import gpu_bytes
-from harness.launch.planning.plan import Plan, Planned
-from harness.launch.planning.workers import is_small, recomputing, workers_of
+from harness.launch.planning.plan import Plan
+from harness.launch.planning.workers import is_small, recomputing, share_of, workers_of
 from harness.launch.site import Site
-
-SHARES = (0.25, 0.5, 1.0)  # fractions of a GPU; a small run gets the smallest one with enough memory
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,21 +49,10 @@ def demands(plan: Plan, site: Site, gpus: Gpus) -> dict[str, Demand]:
             demand_of[key] = Demand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in full)
         else:
             small = crowded and is_small(planned[key], planned)
-            share = site.gpu_share or (_share(plan, planned[key], gpus.memory_gb) if small else 1.0)
+            share = site.gpu_share or (share_of(plan, planned[key], gpus.memory_gb) if small else 1.0)
             cpus = max(1, int(threads * share))
             demand_of[key] = Demand(workers=1, cpus=cpus, gpu=share, recomputes=key in full)
     return demand_of
-
-
-def _share(plan: Plan, run: Planned, memory_gb: float | None) -> float:
-    """Return the fraction of a GPU that a small run gets: the smallest in SHARES with enough memory for the run.
-
-    If the GPU's memory is unknown, return the smallest fraction.
-    """
-    if memory_gb is None:
-        return SHARES[0]
-    needed_gb = gpu_bytes(run.spec, plan.specs, workers=1) / 1e9
-    return next((share for share in SHARES if needed_gb <= share * memory_gb), SHARES[-1])
 
 
 @dataclass(frozen=True)

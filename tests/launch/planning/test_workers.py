@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from itertools import product
 from random import Random
 
@@ -14,9 +15,9 @@ from harness.config.expansion.expand import expand
 from harness.core.errors import ConfigError
 from harness.launch.machines import Gpus
 from harness.launch.planning.budget import Cluster, wall_hours
-from harness.launch.planning.cost_model import gpu_bytes
+from harness.launch.planning.cost_model import Speed, gpu_bytes
 from harness.launch.planning.plan import Plan
-from harness.launch.planning.workers import is_small, recomputing, workers_of
+from harness.launch.planning.workers import is_small, recomputing, with_sharing, workers_of
 
 Planner = Callable[..., Plan]
 
@@ -150,3 +151,14 @@ def test_a_choice_that_trains_gets_no_more_gpus_than_its_batch_allows(planned: P
     plan = planned(expand("4a", "imagenet", 1))
     choices = [run for run in plan.missing if run.kind == "choice"]
     assert set(workers_of(plan, choices, Gpus(64, 80)).values()) == {16}
+
+
+@pytest.mark.parametrize(("asked", "share"), [(None, 0.25), (0.5, 0.5), (1.0, 1.0)])
+def test_sharing_a_gpu_saves_only_idle_time(planned: Planner, asked: float | None, share: float) -> None:
+    """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
+    tiny, large = (planned(expand("5b", profile, seeds=1, cell="byol")) for profile in ("laptop", "imagenet"))
+    cost, alone_hours = with_sharing(tiny, asked).runs[0].cost, 405 * 0.005 / 3600
+    assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
+    assert with_sharing(large, asked).runs == large.runs
+    measured = replace(tiny, scale=replace(tiny.scale, measured={cost.form: Speed(1.0, runs=1)}))
+    assert with_sharing(measured, asked).runs[0] == tiny.runs[0]
