@@ -4,6 +4,7 @@ profile: cifar10
 description: CIFAR-10 at 96 px, ResNet-18, one GPU
 machine: a100
 untrained: true
+tuned_on: []
 pretrain:
   data.dataset: {table: {imagenet: cifar10, places365: cifar100, cifar10: cifar10}}
   data.image_size: {value: 96}

@@ -1,18 +1,18 @@
 # Two CPU cores for an evening: photographs instead of the digits of the profile `laptop`.
-# UNTUNED: only two rows of Table 5b have results (docs/profiles.md). All settings that are not in this file are those of
-# `gpu-day`.
+# docs/results/README.md has its Table 5b. All settings that are not in this file are those of `gpu-day`.
 profile: cpu-evening
 description: CIFAR-10 at 32 px, a small network, two CPU cores
 machine: cpu
 extends: gpu-day
 untrained: true
+tuned_on: []
 pretrain:
   precision: {value: float32}   # CPUs only emulate bfloat16
   model.encoder:
     table: {resnet50: resnet_tiny, resnet101: resnet_tiny, resnet152: resnet_tiny, resnet200: resnet_tiny, resnet18: resnet_tiny}
   model.projector: {factor: 0.125, floor: 1}
   model.predictor: {factor: 0.125, floor: 1}
-  schedule.epochs: {table: {300: 20, 1000: 40, 200: 20}}
+  schedule.epochs: {table: {300: 10, 1000: 20, 200: 10}}   # so that two rows take at most 40 minutes on slow cores
   schedule.warmup_epochs: {table: {10: 1, 5: 1, 0: 0}}
   schedule.update_batch: {factor: 0.03125, floor: 16}
   schedule.statistics_batch: {factor: 0.03125, floor: 2}

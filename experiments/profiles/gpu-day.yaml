@@ -7,6 +7,7 @@ description: CIFAR-10 at 32 px, ResNet-18 without a stride in its stem, one GPU
 machine: h100
 extends: cifar10
 untrained: true
+tuned_on: []
 pretrain:
   data.image_size: {value: 32}
   model.encoder:

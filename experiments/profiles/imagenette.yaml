@@ -8,6 +8,7 @@ profile: imagenette
 description: Imagenette at 128 px, ResNet-18, one GPU
 machine: a100
 untrained: true
+tuned_on: []
 pretrain:
   data.dataset: {table: {imagenet: imagenette, places365: imagenette, cifar10: imagenette}}
   data.image_size: {value: 128}

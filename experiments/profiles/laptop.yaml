@@ -5,6 +5,7 @@ description: built-in digits at 16 px, a small network, two CPU cores
 machine: cpu
 untrained: true
 stand_ins: true
+tuned_on: ["5a", "5b", "raft1"]   # docs/log.md
 pretrain:
   precision: {value: float32}   # CPUs only emulate bfloat16
   data.dataset: {table: {imagenet: digits, places365: places365-stand-in, cifar10: digits}}
@@ -100,10 +101,6 @@ own:
     optimizer.base_lr: {relative: 1.0e-3}
     schedule.update_batch: {value: 64}
     schedule.statistics_batch: {value: 64}
-    # without a predictor, tau_base becomes 0.5 (docs/laptop.md, "No predictor")
-    objective.tau_base: {complement: 125.0, when: {objective.predictor: false}}
-    # a linear predictor gets 30 times the learning rate (docs/laptop.md, "Linear predictors")
-    optimizer.predictor_multiplier: {relative: 30.0, when: {model.predictor: [128]}}
   supervised_r50:
     optimizer.base_lr: {factor: 1.0}
     optimizer.weight_decay: {factor: 1.0}
@@ -124,6 +121,3 @@ own:
     over_learning_rate: {value: false}
     steps: {value: 40}   # each update uses 32 of the 120 training images
     batch: {value: 32}
-  byol_r50_300ep:
-    # a linear predictor gets 30 times the learning rate (docs/laptop.md, "Linear predictors")
-    optimizer.predictor_multiplier: {relative: 30.0, when: {model.predictor: [256]}}

@@ -94,6 +94,7 @@ class Expansion:
             last.
         seeds_declared: the largest number of seeds that any cell declares.
         own: whether this is a sweep of the user, and not a table of the papers.
+        tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
         stopped: the keys of trainings that a search has stopped early, with their numbers of updates.
 
     """
@@ -105,6 +106,7 @@ class Expansion:
     members: tuple[Member, ...]
     seeds_declared: int
     own: bool = False
+    tuned_on: tuple[str, ...] | None = None
     stopped: Mapping[str, int] = field(default_factory=dict)
 
     @property

@@ -57,6 +57,7 @@ class ProfileFile:
         extends: another profile, whose conversions apply to all settings that this profile does not convert.
         own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
         stand_ins: whether Table 10 counts the images of small generated datasets instead of the real ones.
+        tuned_on: the tables by whose results the settings were chosen; None if they are those of the paper.
 
     """
 
@@ -67,6 +68,7 @@ class ProfileFile:
     own: dict[str, dict[str, FieldMap]] = field(default_factory=dict)
     untrained: bool = False  # whether to evaluate the untrained encoder too, for the footer of each table
     stand_ins: bool = False
+    tuned_on: tuple[str, ...] | None = None
 
     def section(self, kind: str) -> dict[str, FieldMap]:
         """Return how the profile converts the settings of a kind of run, by dotted key."""

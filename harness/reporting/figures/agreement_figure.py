@@ -33,9 +33,13 @@ def agreement_files(tables: Iterable[Table]) -> dict[str, bytes]:
 def ranked(tables: Iterable[Table]) -> list[Table]:
     """Return the tables that have numbers to compare, those whose order is most similar to the paper's first.
 
-    The order is compared by Kendall's tau-b for the first metric of a table. Tables without tau-b are last.
+    The order is compared by Kendall's tau-b for the first metric of a table. Tables without tau-b follow. The tables on
+    which the profile was tuned are ranked apart, after all others.
     """
-    return sorted(filter(compared, tables), key=lambda one: -one.agreements[0].kendall.value if one.agreements else 2)
+    return sorted(
+        filter(compared, tables),
+        key=lambda one: (one.used_for_tuning, -one.agreements[0].kendall.value if one.agreements else 2),
+    )
 
 
 def compared(table: Table) -> list[tuple[CellNumber, float, PaperNumber]]:
@@ -102,7 +106,9 @@ def _ranking(axes: Axes, tables: Sequence[Table], looks: Sequence[dict[str, Any]
     places = range(len(tables))
     axes.set(xlim=(KEY - 0.15, 1.05), ylim=(len(tables) - 0.5, -0.5), xlabel="Kendall's tau-b (90 % interval)")
     axes.set_xticks([-1, 0, 1])
-    axes.set_yticks(places, [table.layout.title for table in tables])
+    axes.set_yticks(places, [table.layout.title + " (tuned)" * table.used_for_tuning for table in tables])
+    if 0 < (others := sum(not table.used_for_tuning for table in tables)) < len(tables):
+        axes.axhline(others - 0.5, color=GREY, linewidth=0.6)
     claims = axes.secondary_yaxis("right")
     claims.set_yticks(places, [" / ".join(map(str, table.claims)) if any(table.claims) else "" for table in tables])
     claims.set_ylabel("Claims that hold / fail / are undecided")

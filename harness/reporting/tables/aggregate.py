@@ -191,6 +191,7 @@ class Table:
         changed: the cells with at least one run that was executed by an earlier version of its code.
         agreements: how similar our order of the rows is to the paper's, for each metric.
         claims: how many of the papers' claims about this table alone hold, how many fail, and how many are undecided.
+        tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
 
     """
 
@@ -211,6 +212,12 @@ class Table:
     changed: tuple[str, ...] = ()
     agreements: tuple[Agreement, ...] = ()
     claims: tuple[int, int, int] = (0, 0, 0)
+    tuned_on: tuple[str, ...] | None = None
+
+    @property
+    def used_for_tuning(self) -> bool:
+        """Return whether the profile was tuned on this table, so that agreement with the paper says less."""
+        return self.layout.table in (self.tuned_on or ())
 
     @property
     def caption(self) -> str:
@@ -266,6 +273,7 @@ def build_table(
         one_run=equal_cells({cell: tuple(result.evaluation_key for result in of) for cell, of in collected.items()}),
         one_condition=equal_cells(conditions),
         seeds=_fewer_seeds(expansion),
+        tuned_on=expansion.tuned_on if expansion else None,
     )
 
 

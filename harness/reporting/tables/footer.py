@@ -35,6 +35,7 @@ def footer(table: Table) -> list[str]:
         *([table.origin] if table.origin else []),
         *_changed(table),
         *_kinds(table),
+        *_tuning(table),
         *([f"Our numbers use {table.seeds[0]} of {table.seeds[1]} seeds."] if table.seeds else []),
         *_marks(table),
         *_spread(table),
@@ -89,6 +90,13 @@ def _kinds(table: Table) -> Iterator[str]:
     yield from equal_here(table, table.cells)
     names = table.layout.names()
     yield from (f"{names[cell]} is an imported encoder, not trained by this harness." for cell in table.imported)
+
+
+def _tuning(table: Table) -> Iterator[str]:
+    if table.used_for_tuning:
+        yield "The settings of this profile were tuned on this table."
+    elif table.tuned_on == () and table.layout.has_paper:
+        yield "The settings of this profile are untuned."
 
 
 def replaced_settings(table: Table, by_cell: Mapping[str, Sequence[tuple[str, str]]]) -> str:

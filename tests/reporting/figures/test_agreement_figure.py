@@ -13,6 +13,7 @@ from harness.reporting.page import render_page
 from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.agreement import agreements
 from harness.reporting.tables.files import render_csv
+from harness.reporting.tables.footer import footer
 from tests.support.sample_report import sample_report
 
 REPORT = sample_report(tables=("5a", "5b", "6", "7", "12"))
@@ -53,6 +54,16 @@ def test_tables_are_ranked_by_their_rank_correlation(tables: list[Table]) -> Non
     assert order[: len(known)] == sorted(known, key=known.__getitem__, reverse=True)
     assert order[len(known) :] == ["12"]
     assert not agreement_files([table for table in tables if table.layout.table in ("6", "10")])
+
+
+def test_tables_used_for_tuning_are_marked_and_ranked_apart(tables: list[Table]) -> None:
+    """Check that the best table moves to the end and gets a note if the profile was tuned on it."""
+    best, *others = (table.layout.table for table in ranked(tables))
+    tuned = ranked(replace(table, tuned_on=(best,)) for table in tables)
+    assert [table.layout.table for table in tuned] == [*others, best]
+    assert [one.layout.table for one in tuned if "tuned on this table" in " ".join(footer(one))] == [best]
+    assert agreement_files(tuned)["svg"] != agreement_files(tables)["svg"]
+    assert "The settings of this profile are untuned." in footer(replace(tables[0], tuned_on=()))
 
 
 def test_the_page_shows_the_figure(tmp_path: Path) -> None:
