@@ -44,8 +44,7 @@ from harness.models import norm
 from harness.models.pass_cost import multiply_adds
 from harness.training.gpu.compiled_networks import compile_networks
 from harness.training.gpu.precision import prepare_device
-from harness.training.gradient_exchange import _Exchange
-from harness.training.process_group import Ranks
+from harness.training.process_group import Ranks, _Exchange
 from harness.training.state import build_state
 from harness.training.step import Plan, group_loss, update
 from tests.support.small_pretrainings import BYOL, VIEW, pretrain

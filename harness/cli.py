@@ -17,8 +17,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from harness import __version__
-from harness.core.errors import ConfigError, UserError
-from harness.core.redact import one_line
+from harness.core.errors import ConfigError, UserError, one_line
 from harness.launch.stop_signals import KEPT
 
 _NAMES = "tables (table5b or 5b; table14 for all its parts), figures (figure3a; `figures` for all), or `tables` for all"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from harness.commands.compare import compare
 from harness.commands.doctor import doctor
 from harness.commands.maintenance import (
     export_encoder,
@@ -15,15 +14,15 @@ from harness.commands.maintenance import (
     retire,
     show_site,
     sync_all,
+    ui,
 )
 from harness.commands.plan import plan, status
-from harness.commands.publish import publish
+from harness.commands.publish import compare, publish
 from harness.commands.rehearse import rehearse
 from harness.commands.report import explain, report
 from harness.commands.run import run
 from harness.commands.search import search
 from harness.commands.sweep import evaluate, sweep
-from harness.commands.ui import ui
 
 VERBS: dict[str, Callable[..., int]] = {
     "run": run,

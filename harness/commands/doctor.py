@@ -14,8 +14,7 @@ from rich.text import Text
 from harness.commands.request import chosen_cells, counted_datasets, expansions_of, parse_request, plan_of
 from harness.commands.screen import print_json
 from harness.config.expansion.profile import read_profile
-from harness.core.errors import CheckResult, fail
-from harness.core.redact import masked, one_line
+from harness.core.errors import CheckResult, fail, masked, one_line
 from harness.doctor.all_checks import examination
 from harness.doctor.machine import STORAGE_REMEDY
 from harness.doctor.runner import SECONDS, Check, examine, run_in_thread

@@ -20,9 +20,19 @@ from harness.config.specs.costs import Form
 from harness.core.errors import ConfigError
 from harness.launch.live_view import duration, lines, summary, title
 from harness.launch.machines import Gpus
-from harness.launch.planning.budget import Cluster, Completion, Purchase, buy, completions, hours, wall_hours
+from harness.launch.planning.budget import (
+    ONE_AT_A_TIME,
+    Cluster,
+    Completion,
+    Purchase,
+    buy,
+    completions,
+    hours,
+    kept_bytes,
+    peak_bytes,
+    wall_hours,
+)
 from harness.launch.planning.cost_model import Speed
-from harness.launch.planning.disk_space import ONE_AT_A_TIME, kept_bytes, peak_bytes
 from harness.launch.planning.plan import Plan, Planned
 from harness.launch.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
 from harness.launch.site import Site, read_site

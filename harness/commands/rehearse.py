@@ -19,7 +19,7 @@ from harness.launch.execution.run_observer import KILLED
 from harness.launch.live_view import title
 from harness.launch.machines import Gpus, machine_reporting
 from harness.launch.planning.plan import Plan, Planned
-from harness.launch.scheduling.resources import Rehearsed
+from harness.launch.scheduling.capacity import Rehearsed
 from harness.launch.site import Site, check_built, check_writable, read_site
 from harness.reporting.layouts.protocol_tables import Prepared
 from harness.reporting.tables.files import write_table

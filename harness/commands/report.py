@@ -21,9 +21,9 @@ from harness.config.expansion.expand import declared_cells
 from harness.config.expansion.members import Expansion
 from harness.config.parsing.declarations import output_root, table_ids
 from harness.config.parsing.sweeps import declaration, read_sweep, sweep_folder, sweep_names
+from harness.core.errors import masked, one_line
 from harness.core.file_io import write_whole
 from harness.core.limited_process import room_for, run_limited
-from harness.core.redact import masked, one_line
 from harness.launch.code_digest import by_other_code
 from harness.launch.live_view import lines as board_lines
 from harness.launch.planning.plan import Plan

@@ -16,8 +16,16 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.doctor import feeding
 from harness.doctor.cluster import SECONDS as VISITS_SECONDS
 from harness.doctor.cluster import Cluster, alone, room, visited
-from harness.doctor.machine import STORAGE_REMEDY, Question, own_checks
-from harness.doctor.packages import SETUP, checkout, decoder, packages, python_version
+from harness.doctor.machine import (
+    SETUP,
+    STORAGE_REMEDY,
+    Question,
+    checkout,
+    decoder,
+    own_checks,
+    packages,
+    python_version,
+)
 from harness.doctor.runner import SECONDS, Check, run_in_thread
 from harness.doctor.storage import free_space, keeps
 from harness.launch.library.datasets import check_lists

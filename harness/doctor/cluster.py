@@ -11,12 +11,10 @@ from dataclasses import dataclass
 
 from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
 from harness.core.parallel_map import cores
-from harness.doctor.machine import Question
-from harness.doctor.packages import SETUP
+from harness.doctor.machine import SETUP, Question
 from harness.launch.machines import gpus_of, gpus_seen, reported_resources
 from harness.launch.planning.plan import Plan
-from harness.launch.scheduling.capacity import check_fits
-from harness.launch.scheduling.resources import demands
+from harness.launch.scheduling.capacity import check_fits, demands
 from harness.launch.site import Site
 
 COMMAND = [sys.executable, "-m", "harness.doctor.node_probe"]

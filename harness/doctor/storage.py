@@ -20,7 +20,7 @@ from pathlib import Path
 
 from harness.core.errors import CheckResult, fail, ok, warn
 from harness.core.file_io import link_once, write_json
-from harness.launch.planning.disk_space import peak_bytes
+from harness.launch.planning.budget import peak_bytes
 from harness.launch.planning.plan import Plan
 from harness.launch.site import Site
 

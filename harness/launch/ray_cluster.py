@@ -43,9 +43,12 @@ from ray.exceptions import GetTimeoutError, RayError, RayTaskError  # noqa: E402
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy  # noqa: E402
 
 import harness  # noqa: E402
-from harness.core.errors import ConfigError, first_line  # noqa: E402
+from harness.core.errors import (  # noqa: E402
+    ConfigError,
+    first_line,
+    masked,
+)
 from harness.core.parallel_map import cores  # noqa: E402
-from harness.core.redact import masked  # noqa: E402
 from harness.launch.machines import GPU_MEMORY, gpus_seen, reported_resources  # noqa: E402
 from harness.tracking.lease import Owner  # noqa: E402
 

@@ -1,5 +1,7 @@
 """Compute the loss that a run's spec defines for a pair of views, such as the loss of BYOL, SimCLR or RAFT.
 
+The best linear predictor for a batch (BYOL's Appendix J.2) can replace the trained predictor.
+
 RAFT's loss brings the predictions of the two views closer together, and moves the online network away from its target.
 Variants of BYOL's loss normalise projections as in Table 20 (Appendix G.6) of the BYOL paper, instead of dividing them
 by their length.
@@ -18,6 +20,9 @@ from harness.config.specs.pretraining import Objective
 from harness.objectives.byol_infonce import bootstrap_loss, regression_loss, tangential
 
 EPSILON = 1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
+
+# singular values below this fraction of the largest are ignored, because 1 / s would amplify their rounding errors
+CUTOFF = 1e-5
 
 
 def pair_loss(
@@ -101,3 +106,24 @@ def distance_loss(
 
 def _squared(p: Tensor, z: Tensor) -> Tensor:
     return (p - z).square().sum(1).mean()
+
+
+@torch.no_grad()
+def optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
+    """Return the smallest matrix Q that minimises |Z Q - Z'|, where Z is `z` and Z' is `target`.
+
+    If Z^T Z is invertible, Q is (Z^T Z)^-1 Z^T Z'. Q is computed in float64 from the singular values of Z, because
+    computing Z^T Z would lose precision.
+    """
+    # set NaN and infinity to 0, because torch.linalg.pinv rejects them; the prediction Z Q will still contain them
+    finite = z.double().nan_to_num(0, 0, 0)
+    return (torch.linalg.pinv(finite, rtol=CUTOFF) @ target.double()).to(z.dtype)
+
+
+def least_squares_prediction(z: Tensor, target: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
+    """Return Z Q, the best linear prediction of one view's target projections from the other view's online projections.
+
+    The matrix Q is fitted to the projections of all processes, which `gather` concatenates, and is treated as a
+    constant in the gradient.
+    """
+    return z @ optimal_predictor(gather(z.detach()), gather(target.detach()))

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlsplit
 from harness.config.expansion.members import Expansion
 from harness.config.specs.kinds import Spec
 from harness.config.specs.run_key import plain
-from harness.core.redact import masked
+from harness.core.errors import masked
 from harness.reporting.tables.aggregate import Table, collect
 from harness.tracking.record import Record
 from harness.tracking.results import Results, link

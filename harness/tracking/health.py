@@ -20,9 +20,8 @@ from sqlalchemy import Connection, create_engine, inspect, text
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import SQLAlchemyError
 
-from harness.core.errors import CheckResult, fail, ok, warn
-from harness.core.redact import masked
-from harness.tracking.mlflow_schema import EXPERIMENT
+from harness.core.errors import CheckResult, fail, masked, ok, warn
+from harness.tracking.store import EXPERIMENT
 
 DATABASES = ("sqlite", "postgresql", "mysql", "mssql")
 MIGRATIONS = Path(mlflow.__file__).parent / "store" / "db_migrations"

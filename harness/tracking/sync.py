@@ -7,9 +7,8 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.mlflow_schema import NAME
 from harness.tracking.record import FINISHED, STOPPED_EARLY, Record, RecordError, Runs
-from harness.tracking.store import Store, Stored, StoreError
+from harness.tracking.store import NAME, Store, Stored, StoreError
 
 FORM = 4  # increase this number when MLflow should store other data, so that every run is sent again
 AT_ONCE = 16  # how many runs a sweep sends at a time; each takes about 15 file operations

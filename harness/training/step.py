@@ -13,8 +13,7 @@ from torch import Tensor
 from harness.config.specs.pretraining import Pretrain
 from harness.models import norm
 from harness.models.byol_networks import pass_views
-from harness.objectives.least_squares import least_squares_prediction
-from harness.objectives.loss import pair_loss
+from harness.objectives.loss import least_squares_prediction, pair_loss
 from harness.objectives.supervised import supervised_loss
 from harness.optim.schedules import learning_rate, peak_learning_rate, tau, total_updates
 from harness.training.gpu.precision import networks_precision, said_of

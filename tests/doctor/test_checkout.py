@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.doctor.packages import checkout
+from harness.doctor.machine import checkout
 
 
 @pytest.fixture

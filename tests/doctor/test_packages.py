@@ -9,8 +9,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from harness.doctor import packages as subject
-from harness.doctor.packages import decoder, locked, packages, python_version
+from harness.doctor import machine as subject
+from harness.doctor.machine import decoder, locked, packages, python_version
 from tests.support import CHECKOUT
 
 

@@ -24,12 +24,12 @@ MAKES_NO_NUMBER = (
     "harness.evaluation.tasks.knn.online_images",  # used to observe pretrainings
     "harness.evaluation.tasks.knn.NEIGHBOURS",  # used to observe pretrainings
     "harness.evaluation.tasks.knn.TEMPERATURE",  # used to observe pretrainings
-    "harness.models.checkpoints.conventions.DEEPMIND",  # used to import encoders
-    "harness.models.checkpoints.conventions.SIMCLR",  # used to import encoders
+    "harness.models.checkpoints.infer_architecture.DEEPMIND",  # used to import encoders
+    "harness.models.checkpoints.infer_architecture.SIMCLR",  # used to import encoders
     "harness.models.checkpoints.deepmind_pickle.",  # used to import encoders
     "harness.models.checkpoints.infer_architecture.",  # used to import encoders
     "harness.models.checkpoints.simclr.",  # used to import encoders
-    "harness.models.checkpoints.tf_bundle.",  # used to import encoders
+    "harness.models.checkpoints.simclr.",  # used to import encoders
     "harness.models.checkpoints.torch_files.",  # used to import encoders
     "harness.models.pass_cost.",  # used for planning only
     "harness.models.resnet.parameter_count",  # used for planning only
@@ -112,7 +112,7 @@ def test_modules_that_are_imported_by_name(package: Path) -> None:
         ("evaluation/tasks/depth.py", r"return ", "return 0 or ", {"depth"}),
         ("evaluation/logistic/solver.py", r"return ", "return 0 or ", {"logistic"}),
         ("models/resnet.py", r"return ", "return 0 or ", set(ROOTS)),
-        ("training/gradient_exchange.py", r"sums\.div_\(", "sums.div_(2 * ", set(ROOTS)),
+        ("training/process_group.py", r"sums\.div_\(", "sums.div_(2 * ", set(ROOTS)),
         ("kinds/detection.py", r"return 1 ", "return 2 ", {"detection"}),
         ("launch/execution/active_run.py", r"Ranks\.split\(spec", "Ranks.join(1, spec", set(ROOTS)),
     ],

@@ -10,8 +10,8 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from harness.models import batch_statistics
 from harness.models.byol_networks import MLP, pass_views
+from harness.models import norm
 from harness.models.norm import commit, norms, set_group, set_views
 from harness.models.resnet import Basic
 from tests.support.ranks import on_two_ranks
@@ -108,14 +108,14 @@ def _work(rank: int, net: Net, views: list[Tensor]) -> dict[str, Any]:
 
 def _count(name: str, calls: dict[str, int]) -> None:
     """Count the calls of a collective operation."""
-    collective = getattr(batch_statistics, name)
+    collective = getattr(norm, name)
 
     def counted(*args: object) -> Tensor:
         if not torch.compiler.is_compiling():
             calls[name] += 1
         return collective(*args)
 
-    setattr(batch_statistics, name, counted)
+    setattr(norm, name, counted)
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.models.depth_network import DepthNetwork, UpProjection, up_convolution
+from harness.models.pixel_networks import DepthNetwork, UpProjection, up_convolution
 from harness.models.resnet import ResNet
 
 

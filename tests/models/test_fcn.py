@@ -9,9 +9,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.models.checkpoints.conventions import DEEPMIND
-from harness.models.checkpoints.infer_architecture import build
-from harness.models.fcn import FCN, dilate
+from harness.models.checkpoints.infer_architecture import DEEPMIND, build
+from harness.models.pixel_networks import FCN, dilate
 from harness.models.resnet import ResNet
 
 

@@ -7,7 +7,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.objectives.least_squares import least_squares_prediction, optimal_predictor
+from harness.objectives.loss import least_squares_prediction, optimal_predictor
 from tests.support.batch_slices import split
 
 

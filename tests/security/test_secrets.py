@@ -16,8 +16,7 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands import sync_all
-from harness.core.errors import ConfigError
-from harness.core.redact import masked
+from harness.core.errors import ConfigError, masked
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record, Runs
 from harness.tracking.store import MemoryStore, StoreError
@@ -172,7 +171,7 @@ def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatc
     for name, value in {"HARNESS_HOME": str(tmp_path), "MLFLOW_TRACKING_URI": uri, "MLFLOW_HOST": "0.0.0.0"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(subprocess, "Popen", start)
-    monkeypatch.setattr(sys.modules["harness.commands.ui"], "open_store", lambda _site: MemoryStore())
+    monkeypatch.setattr(sys.modules["harness.commands.maintenance"], "open_store", lambda _site: MemoryStore())
     assert main(["ui", "--port", str(free_port())]) == 2
     ((command, environment),) = started
     assert command[3:6] == ["server", "--host", "127.0.0.1"]

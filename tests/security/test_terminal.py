@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands.screen import say, warn
-from harness.core.redact import one_line
+from harness.core.errors import one_line
 from harness.tracking.results import FORM
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"

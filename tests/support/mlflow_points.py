@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from mlflow.tracking import MlflowClient
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.mlflow_schema import COST, EXPERIMENT, KEY, RESULT
 from harness.tracking.record import Runs
+from harness.tracking.store import COST, EXPERIMENT, KEY, RESULT
 
 Points = Counter[tuple[str, str, int, int, str]]  # key, metric, step, time, value
 

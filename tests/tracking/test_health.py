@@ -18,8 +18,8 @@ from mlflow.exceptions import MlflowException
 from mlflow.tracking import MlflowClient
 
 from harness.tracking.health import health
-from harness.tracking.mlflow_schema import EXPERIMENT
 from harness.tracking.mlflow_store import MlflowStore
+from harness.tracking.store import EXPERIMENT
 
 BEFORE = "1b5f0d9ad7c1"  # an older schema version
 

@@ -25,8 +25,8 @@ from mlflow.store.db import utils
 from mlflow.tracking import MlflowClient
 
 from harness.tracking import mlflow_store
-from harness.tracking.mlflow_schema import EXPERIMENT
 from harness.tracking.mlflow_store import MlflowStore
+from harness.tracking.store import EXPERIMENT
 
 Make = Callable[..., Record]
 KEY = "0" * 16

@@ -13,10 +13,9 @@ from mlflow.tracking import MlflowClient
 
 from harness.tracking import mlflow_store
 from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.mlflow_schema import EXPERIMENT
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record, Runs
-from harness.tracking.store import StoreError
+from harness.tracking.store import EXPERIMENT, StoreError
 from harness.tracking.sync import sync
 from tests.support.mlflow_points import difference
 from tests.support.mlflow_server import Server

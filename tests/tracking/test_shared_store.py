@@ -16,8 +16,8 @@ from harness.tracking.sync import sync
 pytest.importorskip("mlflow")
 from mlflow.tracking import MlflowClient
 
-from harness.tracking.mlflow_schema import EXPERIMENT
 from harness.tracking.mlflow_store import MlflowStore
+from harness.tracking.store import EXPERIMENT
 
 Make = Callable[..., Record]
 A, B = "a" * 16, "b" * 16

@@ -9,9 +9,8 @@ from collections.abc import Callable, Iterable, Mapping
 import pytest
 
 from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.mlflow_schema import NAME
 from harness.tracking.record import Record, Runs
-from harness.tracking.store import MemoryStore, Stored, StoreError
+from harness.tracking.store import NAME, MemoryStore, Stored, StoreError
 from harness.tracking.sync import AT_ONCE, Syncer, sync
 
 Make = Callable[..., Record]

@@ -40,7 +40,9 @@ class Entry:
     @property
     def where(self) -> str:
         """Return a text that says where to get the dataset."""
-        return "built in, from scikit-learn" if self.built_in else str(self._module().WHERE)
+        if self.built_in:
+            return "built in, from scikit-learn"
+        return str(getattr(self._module(), f"WHERE_{self.part.upper()}", None) or self._module().WHERE)
 
     def read(self, source: Path, facts: Facts) -> Source:
         """Read the dataset from the original files in the folder `source`."""
@@ -69,7 +71,9 @@ CATALOGUE = {
         "imagenet",
         subsets=PERCENTAGES,
     ),
-    "food101": Entry("Food-101", "food-101/images/<class>/*.jpg and food-101/meta, or food-101.tar.gz", "food101"),
+    "food101": Entry(
+        "Food-101", "food-101/images/<class>/*.jpg and food-101/meta, or food-101.tar.gz", "fine_grained", "food101"
+    ),
     "cifar10": Entry(
         "CIFAR-10",
         "cifar-10-batches-py or cifar-10-python.tar.gz, or parquet files named train* and test*",
@@ -86,6 +90,7 @@ CATALOGUE = {
     "birdsnap": Entry(
         "Birdsnap",
         "birdsnap/images/<species>/*.jpg as get_birdsnap.py leaves them, with images.txt, test_images.txt, species.txt",
+        "fine_grained",
         "birdsnap",
     ),
     "sun397": Entry(
@@ -96,11 +101,13 @@ CATALOGUE = {
     "cars": Entry(
         "Stanford Cars",
         "stanford_cars/ with cars_train, cars_test, devkit (or their .tgz) and cars_test_annos_withlabels.mat",
+        "fine_grained",
         "cars",
     ),
     "aircraft": Entry(
         "FGVC-Aircraft",
         "fgvc-aircraft-2013b/data with images/ and the lists of variants, or fgvc-aircraft-2013b.tar.gz",
+        "fine_grained",
         "aircraft",
     ),
     "voc2007": Entry(
@@ -122,14 +129,22 @@ CATALOGUE = {
         "masks",
     ),
     "dtd": Entry("Describable Textures", "dtd/images/<class>/*.jpg and dtd/labels, or dtd-r1.0.1.tar.gz", "dtd"),
-    "pets": Entry("Oxford-IIIT Pets", "images/*.jpg and annotations/, or images.tar.gz and annotations.tar.gz", "pets"),
+    "pets": Entry(
+        "Oxford-IIIT Pets",
+        "images/*.jpg and annotations/, or images.tar.gz and annotations.tar.gz",
+        "fine_grained",
+        "pets",
+    ),
     "caltech101": Entry(
         "Caltech-101",
         "101_ObjectCategories/<class>/*.jpg, 101_ObjectCategories.tar.gz or caltech-101.zip",
         "caltech101",
     ),
     "flowers": Entry(
-        "Oxford 102 Flowers", "jpg/*.jpg or 102flowers.tgz, with imagelabels.mat and setid.mat", "flowers"
+        "Oxford 102 Flowers",
+        "jpg/*.jpg or 102flowers.tgz, with imagelabels.mat and setid.mat",
+        "fine_grained",
+        "flowers",
     ),
     "places365": Entry(
         "Places365-Standard",
@@ -138,11 +153,12 @@ CATALOGUE = {
     ),
     "nyu-depth": Entry("NYU Depth v2", "nyudepthv2/train/<scene>/*.h5 and nyudepthv2/val/official/*.h5", "nyu_depth"),
     "nyu-depth-labelled": Entry(
-        "NYU Depth v2, the labelled frames alone", "nyu_depth_v2_labeled.mat and splits.mat", "nyu_labelled"
+        "NYU Depth v2, the labelled frames alone", "nyu_depth_v2_labeled.mat and splits.mat", "nyu_depth", "labelled"
     ),
     "imagenette": Entry(
         "Imagenette",
         "imagenette2/train/<synset>/*.JPEG and imagenette2/val/<synset>/*.JPEG",
+        "imagenet",
         "imagenette",
         subsets=PERCENTAGES,
     ),

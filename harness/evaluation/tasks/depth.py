@@ -12,10 +12,10 @@ from torch import Tensor, nn
 from harness.data.loading.dense_loader import Scenes
 from harness.data.loading.depth_frames import CentralFrame, Frames, RandomFrame
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.metrics.pixels import DepthTally
+from harness.evaluation.metrics.dense import DepthTally
 from harness.evaluation.protocol.seal import Scores, Seal, take
 from harness.models import norm
-from harness.models.depth_network import FILTERS, DepthNetwork
+from harness.models.pixel_networks import FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.objectives.supervised import reverse_huber
 from harness.training import invariants

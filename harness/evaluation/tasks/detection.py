@@ -14,7 +14,7 @@ from harness.core.devices import copied_together
 from harness.data.loading.dense_loader import Scenes, uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.metrics.detection_ap import BoxTally
+from harness.evaluation.metrics.dense import BoxTally
 from harness.evaluation.protocol.seal import Scores, Seal, take
 from harness.models.faster_rcnn import DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet

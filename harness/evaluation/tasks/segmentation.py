@@ -13,10 +13,10 @@ from harness.data.loading.dense_loader import Scenes
 from harness.data.loading.segmentation_crops import CentralCrop, MaskCrops, RandomCrop
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
-from harness.evaluation.metrics.pixels import MaskTally
+from harness.evaluation.metrics.dense import MaskTally
 from harness.evaluation.protocol.seal import Scores, Seal, held_out
 from harness.models import norm
-from harness.models.fcn import FCN
+from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
 from harness.objectives.supervised import pixel_loss
 from harness.optim.schedules import tenths

@@ -26,8 +26,7 @@ from harness.launch.code_digest import code_digest
 from harness.launch.context import RunContext
 from harness.launch.execution.local_copies import dataset_of
 from harness.launch.execution.run_observer import RehearsalObserver, RunObserver, unguarded
-from harness.models.checkpoints.conventions import Conventions
-from harness.models.checkpoints.infer_architecture import build
+from harness.models.checkpoints.infer_architecture import Conventions, build
 from harness.models.checkpoints.torch_files import load_tensors
 from harness.models.resnet import ResNet
 from harness.tracking.attempt import Attempt, begin

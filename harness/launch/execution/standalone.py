@@ -15,9 +15,8 @@ import torch
 from harness.config.parsing.method_file import COPY, read_copy
 from harness.config.specs.kinds import Run, Spec, Subject, spec_from, subject_of
 from harness.config.specs.pretraining import Pretrain
-from harness.core.errors import ConfigError, first_line
+from harness.core.errors import ConfigError, first_line, one_line
 from harness.core.file_io import read_bounded
-from harness.core.redact import one_line
 from harness.launch.context import RunContext, online_classifier, online_knn, requested_scratch
 from harness.launch.execution.run import DiskFullError, execute
 from harness.launch.stop_signals import StopSignal, say

@@ -26,11 +26,9 @@ from harness.core.errors import ConfigError
 from harness.core.file_io import write_durably
 from harness.data.augmentation.random_params import CENTRE
 from harness.launch.site import Site, commit
-from harness.models.checkpoints.conventions import DEEPMIND, SIMCLR, TORCH, Conventions
 from harness.models.checkpoints.deepmind_pickle import read_haiku
-from harness.models.checkpoints.infer_architecture import MismatchError, fit
-from harness.models.checkpoints.simclr import read_simclr
-from harness.models.checkpoints.tf_bundle import Checkpoint, is_checkpoint
+from harness.models.checkpoints.infer_architecture import DEEPMIND, SIMCLR, TORCH, Conventions, MismatchError, fit
+from harness.models.checkpoints.simclr import Checkpoint, is_checkpoint, read_simclr
 from harness.models.checkpoints.torch_files import (
     load_tensors,
     read_safetensors,

@@ -1,4 +1,4 @@
-"""Compute what each table costs, which tables can be completed within a budget, and how long a cluster needs."""
+"""Compute what each table costs, which tables fit into a budget, and the time and disk space that a cluster needs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import accumulate
 
+from harness.config.specs.kinds import subject_of
 from harness.core.errors import ConfigError
 from harness.launch.planning.plan import Plan, Planned
 
@@ -137,6 +139,9 @@ class Cluster:
         return run.cost.device_hours / devices * more * (1 + EXCHANGE_IMAGES / images if devices > 1 else 1.0)
 
 
+ONE_AT_A_TIME = Cluster(gpus=1)
+
+
 def wall_hours(todo: Sequence[Planned], cluster: Cluster) -> float:
     """Return the hours until a cluster has executed all runs in `todo`."""
     return max((end for _, end in timetable(todo, cluster)), default=0.0)
@@ -172,3 +177,31 @@ def timetable(todo: Sequence[Planned], cluster: Cluster) -> list[tuple[float, fl
             if not waits_for[follower]:
                 heapq.heappush(ready, follower)
     return times
+
+
+def kept_bytes(runs: Iterable[Planned]) -> int:
+    """Return the disk space of all files that remain after a sweep, such as encoders."""
+    return sum(run.cost.kept_bytes for run in runs if _needed_with(run) is None)
+
+
+def peak_bytes(todo: Sequence[Planned], cluster: Cluster = ONE_AT_A_TIME) -> int:
+    """Return the largest disk space that the runs in `todo` need at the same time while a cluster executes them.
+
+    The checkpoints of a run exist while it is executed. Networks of candidates exist until the best one has been
+    chosen, and image features until all runs with the same encoder have ended.
+    """
+    times = timetable(todo, cluster)
+    needed_until: dict[str | None, float] = {}
+    for run, (_, end) in zip(todo, times, strict=True):
+        needed_until |= {key: max(end, needed_until.get(key, 0.0)) for key in run.spec.needs}
+    changes: list[tuple[float, int]] = []
+    for run, (start, end) in zip(todo, times, strict=True):
+        changes += [(start, run.cost.disk_bytes), (end, -run.cost.temporary_bytes)]
+        changes.append((needed_until.get(_needed_with(run), math.inf), -run.cost.kept_bytes))
+    # at the same time, negative changes come first, because a run deletes its files before the next run starts
+    return max(accumulate(change for _, change in sorted(changes)), default=0)
+
+
+def _needed_with(run: Planned) -> str | None:
+    """Return the key of the run or encoder after whose last use the files of a run are deleted; None if they remain."""
+    return run.key if run.spec.compared else subject_of(run.spec) if run.spec.caches else None

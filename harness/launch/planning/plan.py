@@ -14,8 +14,8 @@ from harness.config.specs.kinds import Run, Spec, Subject, subject_of
 from harness.launch.code_digest import by_other_code
 from harness.launch.planning.cost_model import Cost, Scale, cost, costs
 from harness.tracking.attempt import seems_free
-from harness.tracking.mlflow_schema import NAME
 from harness.tracking.record import FINISHED, Record, RecordError, Runs
+from harness.tracking.store import NAME
 
 Status = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 

@@ -1,8 +1,9 @@
-"""Record failed attempts, decide whether the run or the cluster caused them, and limit the number of retries."""
+"""End hanging attempts, decide whether the run or the cluster caused a failure, and limit the number of retries."""
 
 from __future__ import annotations
 
 import json
+import math
 import re
 import time
 from collections import Counter
@@ -16,8 +17,11 @@ from ray.exceptions import RayError, RayTaskError
 from ray.train.v2._internal.exceptions import RayTrainError
 from ray.tune import Callback
 
+from harness.launch.execution.run_observer import read_progress
+from harness.launch.live_view import duration, patience_s
+from harness.launch.ray_cluster import kill_process
 from harness.tracking.attempt import fail
-from harness.tracking.lease import read_owner
+from harness.tracking.lease import Owner, last_beat, read_owner
 from harness.tracking.record import RecordError, Runs
 
 OWN_RETRIES = 2  # a run that raises an error is tried again twice, from its last checkpoint
@@ -29,6 +33,12 @@ DIED = "its process died: killed, crashed, or out of memory"
 GLOO = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
 
 WHERE = re.compile(r"\bip=([^,)\s]+)")  # finds the address of a node in Ray's message about an error in another process
+
+LOOK_SECONDS = 60.0
+# The live view reports a run after `patience_s` seconds without an update. After HANGING times as many seconds, the
+# process of the run is ended.
+HANGING = 4
+FROZEN_LOOKS = 15  # a process is ended if it does not renew its lease during this many looks
 
 
 class LostError(RuntimeError):
@@ -206,3 +216,65 @@ def in_words(error: BaseException) -> str:
 def _last_line(error: BaseException) -> str:
     lines = str(error).strip().splitlines()
     return lines[-1] if lines else "no message"
+
+
+class HangingRuns(Callback):
+    """Ends the process of each run that makes no more updates, for example because the process is frozen.
+
+    Ray then reports that the process has died, and the run is tried again like every run that has lost its worker. A
+    process that still renews its lease is ended only if this object has seen it make updates, because copying a dataset
+    to the node before the first update can take hours. The time is measured in looks, so it does not count while this
+    process is stopped too.
+    """
+
+    def __init__(
+        self,
+        runs: Runs,
+        say: Callable[[str], None],
+        kill: Callable[[Owner], None] = kill_process,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
+        self._looked = -math.inf
+        # for each attempt: its number of updates, and for how many seconds this number has not changed
+        self._seen: dict[Path, tuple[int, float]] = {}
+        # for each attempt: the last renewal of its lease, and for how many looks there was no other
+        self._beats: dict[Path, tuple[int | None, int]] = {}
+
+    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
+        """Look at all runs that Ray Tune is executing, once in LOOK_SECONDS."""
+        if self._clock() - self._looked < LOOK_SECONDS:
+            return
+        self._looked = self._clock()
+        before, self._seen = self._seen, {}
+        beats, self._beats = self._beats, {}
+        for trial in trials:
+            if trial.status == "RUNNING":
+                with suppress(OSError):  # shared storage fails now and then
+                    folder = self._runs.folder(trial.config["key"])
+                    owner = read_owner(folder)
+                    if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
+                        self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
+                        self._kill(owner)
+
+    def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, int]]) -> str | None:
+        """Describe the problem if the lease was not renewed for FROZEN_LOOKS looks."""
+        beat = last_beat(folder)
+        last, looks = before.get(folder, (None, 0))
+        looks = looks + 1 if beat == last else 0
+        if looks >= FROZEN_LOOKS:
+            return f"no sign of life for {duration(looks * LOOK_SECONDS)}"
+        self._beats[folder] = beat, looks
+        return None
+
+    def _stuck(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
+        """Describe the problem if the process has made updates, but none for a long time."""
+        seen = read_progress(folder)
+        if seen is None or seen.done == seen.total or seen.updates_per_s <= 0:
+            return None
+        done, still_s = before.get(folder, (seen.done, -math.inf))
+        still_s = still_s + LOOK_SECONDS if done == seen.done else 0.0
+        if still_s > HANGING * patience_s(seen):
+            return f"no update for {duration(still_s)}"
+        self._seen[folder] = seen.done, still_s
+        return None

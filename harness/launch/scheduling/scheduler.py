@@ -15,8 +15,7 @@ from ray.tune.search import Searcher
 from harness.config.specs.kinds import subject_of
 from harness.launch.planning.plan import Planned, Status
 from harness.launch.ray_cluster import suitable
-from harness.launch.scheduling.capacity import Capacity, Resources, Slot, describe_demand
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import Capacity, Demand, Resources, Slot, describe_demand
 from harness.launch.scheduling.retries import Attempts
 from harness.tracking.record import FINISHED
 

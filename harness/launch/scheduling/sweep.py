@@ -30,7 +30,7 @@ from harness.tracking.record import Runs
 if TYPE_CHECKING:  # importing these modules takes seconds, because they import the rest of Ray
     from ray.tune import Callback
 
-    from harness.launch.scheduling.resources import Rehearsed
+    from harness.launch.scheduling.capacity import Rehearsed
     from harness.launch.scheduling.scheduler import Scheduler
 
 
@@ -71,11 +71,9 @@ def sweep(
     check_imported(plan, site.runs)
     with DriverShutdown() as shutdown, connected(site.ray_address) as nodes:
         # These imports load the rest of Ray, which takes seconds, so they are postponed until Ray is needed.
-        from harness.launch.scheduling.capacity import check_fits  # noqa: PLC0415
+        from harness.launch.scheduling.capacity import check_fits, choices, demands  # noqa: PLC0415
         from harness.launch.scheduling.early_stopping import searches_of  # noqa: PLC0415
-        from harness.launch.scheduling.hanging import HangingRuns  # noqa: PLC0415
-        from harness.launch.scheduling.resources import choices, demands  # noqa: PLC0415
-        from harness.launch.scheduling.retries import Attempts, Noting  # noqa: PLC0415
+        from harness.launch.scheduling.retries import Attempts, HangingRuns, Noting  # noqa: PLC0415
         from harness.launch.scheduling.scheduler import Scheduler  # noqa: PLC0415
         from harness.tracking.record import write_spec  # noqa: PLC0415
 

@@ -19,7 +19,7 @@ from ray.train.v2.api.exceptions import TrainingFailedError
 from harness.launch.context import RunContext
 from harness.launch.execution.run import execute
 from harness.launch.ray_cluster import SAME_VERSIONS, differences, own_node, refuse, suitable, versions
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import Demand
 from harness.launch.scheduling.retries import LostError, UnplacedError, is_loss, loss_among
 from harness.launch.scheduling.scheduler import ELSEWHERE, STOPPED
 from harness.tracking.attempt import BusyError, fail

@@ -19,7 +19,7 @@ from torch import Tensor
 from harness.config.parsing.from_dict import StructureError, structure
 from harness.core.errors import ConfigError, DataError
 from harness.core.file_io import write_durably
-from harness.models.checkpoints.conventions import Conventions
+from harness.models.checkpoints.infer_architecture import Conventions
 
 
 def read_torch(path: Path) -> dict[str, Tensor]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +11,7 @@ import pytest
 from torchvision import datasets
 
 from harness.config.specs.datasets import DATASETS, Facts
+from harness.data.storage.catalogue import CATALOGUE
 from harness.data.storage.source import Source
 
 Images = set[tuple[str, int]]
@@ -31,9 +31,8 @@ LISTED: dict[str, tuple[Callable[..., Any], dict[str, tuple[str, ...]], str, str
 def _made(name: str, target: Path) -> tuple[Source, Facts]:
     facts = DATASETS[f"{name}-stand-in"]
     facts = replace(facts, train_images=15, valid_images=10, test_images=10)
-    module = importlib.import_module(f"harness.data.readers.{name}")
-    module.stand_in(target, facts)
-    return module.read(target, facts), facts
+    CATALOGUE[name].stand_in(target, facts)
+    return CATALOGUE[name].read(target, facts), facts
 
 
 def _ours(source: Source, splits: tuple[str, ...]) -> Images:

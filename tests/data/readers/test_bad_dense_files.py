@@ -18,7 +18,7 @@ from scipy.io import loadmat, savemat
 from harness.cli import main
 from harness.config.specs.datasets import DATASETS
 from harness.data.loading.dense_loader import Scenes
-from harness.data.readers import nyu_depth, nyu_labelled, voc
+from harness.data.readers import nyu_depth, voc
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.targets import decode_depth, encode_mask
 
@@ -26,7 +26,7 @@ WRITERS = {
     "voc2007-boxes": voc.stand_in_boxes,
     "voc2012": voc.stand_in_masks,
     "nyu-depth": nyu_depth.stand_in,
-    "nyu-depth-labelled": nyu_labelled.stand_in,
+    "nyu-depth-labelled": nyu_depth.stand_in_labelled,
 }
 ANNOTATION = "Annotations/000003.xml"
 MASK, SBD = "SegmentationClass/2008_000002.png", "cls/2008_000001.mat"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import os
 import shutil
 import tarfile
@@ -10,7 +9,6 @@ import zipfile
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from types import ModuleType
 
 import numpy as np
 import pytest
@@ -19,6 +17,7 @@ from numpy.lib.recfunctions import repack_fields
 from harness.config.specs.datasets import DATASETS, Facts
 from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import jpeg, picture
+from harness.data.storage.catalogue import CATALOGUE
 from harness.data.storage.source import Source
 
 SETS = ("food101", "birdsnap", "sun397", "cars", "aircraft", "dtd", "pets", "caltech101", "flowers")
@@ -31,15 +30,11 @@ def _facts(name: str) -> Facts:
     return replace(facts, **{f"{split}_images": facts.classes * each for split, each in COUNTS.items()})
 
 
-def _reader(name: str) -> ModuleType:
-    return importlib.import_module(f"harness.data.readers.{name}")
-
-
 @pytest.fixture(scope="module", params=SETS)
 def pristine(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, Path]:
     """Return the name of a dataset and a folder with generated files in its format; tests must not change them."""
     root = tmp_path_factory.mktemp(request.param)
-    _reader(request.param).stand_in(root, _facts(request.param))
+    CATALOGUE[request.param].stand_in(root, _facts(request.param))
     return request.param, root
 
 
@@ -51,7 +46,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     def make(name: str) -> Path:
         if name not in roots:
             roots[name] = tmp_path_factory.mktemp(name)
-            _reader(name).stand_in(roots[name], _facts(name))
+            CATALOGUE[name].stand_in(roots[name], _facts(name))
         return roots[name]
 
     return make
@@ -69,7 +64,7 @@ def _write(path: Path, text: str) -> None:
 
 def _refused(name: str, root: Path, words: str, facts: Facts | None = None) -> None:
     with pytest.raises(DataError, match=words) as caught:
-        _reader(name).read(root, facts or _facts(name))
+        CATALOGUE[name].read(root, facts or _facts(name))
     assert "\n" not in str(caught.value)
 
 
@@ -89,7 +84,7 @@ def test_every_stand_in_has_the_declared_samples(pristine: tuple[str, Path]) -> 
     """Check counts, labels and image bytes of each dataset, and that no image is in two splits."""
     name, root = pristine
     facts = _facts(name)
-    source = _reader(name).read(root, facts)
+    source = CATALOGUE[name].read(root, facts)
     joined = np.concatenate([source.splits[split] for split in ("train", "valid", "test")])
     assert len(set(joined.tolist())) == len(joined) == len(source.names) == 9 * facts.classes
     assert len(source.classes) == facts.classes
@@ -292,8 +287,8 @@ def test_archives_and_folders_give_the_same_samples(pristine: tuple[str, Path], 
     first.write_bytes(whole[: len(whole) // 2])
     _refused(name, tmp_path, rf"{first.name} is damaged or incomplete .*; fetch it again")
     first.write_bytes(whole)
-    module, facts = _reader(name), _facts(name)
-    _same(module.read(tmp_path, facts), module.read(root, facts))
+    entry, facts = CATALOGUE[name], _facts(name)
+    _same(entry.read(tmp_path, facts), entry.read(root, facts))
 
 
 @pytest.fixture
@@ -309,10 +304,10 @@ def nested(made: Callable[[str], Path], tmp_path: Path) -> Path:
 
 def test_a_nested_archive(nested: Path, made: Callable[[str], Path]) -> None:
     """Check that the nested archive of Caltech-101 can be read more than once."""
-    module, facts = _reader("caltech101"), _facts("caltech101")
-    whole = module.read(made("caltech101"), facts)
-    _same(module.read(nested, facts), whole)
-    _same(module.read(nested, facts), whole)
+    entry, facts = CATALOGUE["caltech101"], _facts("caltech101")
+    whole = entry.read(made("caltech101"), facts)
+    _same(entry.read(nested, facts), whole)
+    _same(entry.read(nested, facts), whole)
 
 
 def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path], tmp_path: Path) -> None:
@@ -323,18 +318,18 @@ def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path
     root = _copy(made("birdsnap"), tmp_path)
     (root / "birdsnap/download").mkdir()
     (root / "birdsnap/images").rename(root / "birdsnap/download/images")
-    module, facts = _reader("birdsnap"), _facts("birdsnap")
-    _same(module.read(root / "birdsnap", facts), module.read(made("birdsnap"), facts))
+    entry, facts = CATALOGUE["birdsnap"], _facts("birdsnap")
+    _same(entry.read(root / "birdsnap", facts), entry.read(made("birdsnap"), facts))
     root = _copy(made("sun397"), tmp_path / "sun")
     for path in (root / "Partitions").iterdir():
         path.rename(root / "SUN397" / path.name)
-    _same(_reader("sun397").read(root, _facts("sun397")), _reader("sun397").read(made("sun397"), _facts("sun397")))
+    _same(CATALOGUE["sun397"].read(root, _facts("sun397")), CATALOGUE["sun397"].read(made("sun397"), _facts("sun397")))
 
 
 def test_an_image_that_cannot_be_read_is_named(made: Callable[[str], Path], tmp_path: Path) -> None:
     """Check the error for an image that disappears while the dataset is prepared."""
     root = _copy(made("dtd"), tmp_path)
-    source = _reader("dtd").read(root, _facts("dtd"))
+    source = CATALOGUE["dtd"].read(root, _facts("dtd"))
     (root / "dtd" / source.names[3]).unlink()
     with pytest.raises(DataError, match=rf"image {source.names[3]} in .* cannot be read"):
         source.image(3)

@@ -13,7 +13,7 @@ from torch import Tensor
 
 from harness.config.specs.metrics import METRICS
 from harness.core.errors import DataError
-from harness.evaluation.metrics.pixels import DepthTally
+from harness.evaluation.metrics.dense import DepthTally
 from harness.training.process_group import Ranks
 
 CPU = torch.device("cpu")

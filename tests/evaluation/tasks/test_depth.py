@@ -25,8 +25,8 @@ from harness.data.storage.targets import decode_depth
 from harness.evaluation.protocol.seal import Seal
 from harness.evaluation.tasks.depth import DepthTraining, filters
 from harness.kinds.depth import Depth
-from harness.models.depth_network import FILTERS
 from harness.models.norm import commit
+from harness.models.pixel_networks import FILTERS
 from harness.models.resnet import ResNet
 from harness.training import loop
 from harness.training.process_group import Ranks

@@ -22,7 +22,7 @@ from harness.data.preparation.prepare import prepare
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.metrics.detection_ap import BoxTally
+from harness.evaluation.metrics.dense import BoxTally
 from harness.evaluation.protocol.seal import Seal
 from harness.evaluation.tasks.detection import LOSSES, DetectionTraining, Example, longest_edge
 from harness.kinds.detection import Detection

@@ -21,9 +21,8 @@ from harness.config.specs.kinds import Spec
 from harness.config.specs.pretraining import Imported, RandomEncoder, Subject
 from harness.config.specs.run_key import plain, run_key
 from harness.launch.machines import machine_named
-from harness.launch.planning.budget import buy, completions, hours
+from harness.launch.planning.budget import buy, completions, hours, kept_bytes
 from harness.launch.planning.cost_model import Cost, Scale, costs
-from harness.launch.planning.disk_space import kept_bytes
 from harness.launch.planning.plan import Plan, Planned, make_plan
 from harness.tracking.record import Record, Runs
 

@@ -25,10 +25,9 @@ from harness.launch.machines import Machine
 from harness.launch.planning import cost_model
 from harness.launch.planning.cost_model import Scale, Speed, cost, costs
 from harness.models.byol_networks import Classifier
-from harness.models.depth_network import DepthNetwork
 from harness.models.faster_rcnn import POOLED, FasterRCNN
-from harness.models.fcn import FCN
 from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes
+from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ENCODERS, ResNet
 from harness.training.process_group import Ranks
 from harness.training.state import build_state, build_supervised

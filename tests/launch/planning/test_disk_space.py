@@ -9,8 +9,7 @@ import pytest
 
 from harness.config.expansion.expand import expand
 from harness.config.specs.kinds import subject_of
-from harness.launch.planning.budget import Cluster, timetable
-from harness.launch.planning.disk_space import kept_bytes, peak_bytes
+from harness.launch.planning.budget import Cluster, kept_bytes, peak_bytes, timetable
 from harness.launch.planning.plan import Plan, Planned
 
 

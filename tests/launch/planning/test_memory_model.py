@@ -14,7 +14,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from harness.config.expansion.expand import expand
 from harness.config.specs.datasets import DATASETS
 from harness.config.specs.pretraining import Pretrain
-from harness.evaluation.logistic import pca
+from harness.evaluation.logistic import solver
 from harness.evaluation.logistic.solver import fit_path
 from harness.kinds.linear import Linear
 from harness.launch.planning.cost_model import RESERVED_BYTES, costs, gpu_bytes
@@ -137,7 +137,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     member = next(one for one in expand("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
     needed = gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - RESERVED_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
-    monkeypatch.setattr(pca, "ROWS", pca.ROWS // 20)
+    monkeypatch.setattr(solver, "ROWS", solver.ROWS // 20)
     torch.manual_seed(0)
     features, tracker = torch.randn(images, width), new_tracker()
     tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})

@@ -21,7 +21,7 @@ from harness.launch.planning.plan import Plan, Planned
 from harness.tracking.record import Runs
 
 pytest.importorskip("ray.tune")
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import Demand
 from harness.launch.scheduling.retries import Attempts
 from harness.launch.scheduling.scheduler import Scheduler
 

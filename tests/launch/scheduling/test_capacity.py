@@ -9,8 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
-from harness.launch.scheduling.capacity import GRAIN, Capacity, Slot, check_fits
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import GRAIN, Capacity, Demand, Slot, check_fits
 
 Nodes = list[dict[str, float]]
 

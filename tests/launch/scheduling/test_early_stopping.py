@@ -20,8 +20,8 @@ from harness.config.expansion.expand import expand
 from harness.config.parsing.sweeps import stopped_file
 from harness.launch.execution.run_observer import RunObserver
 from harness.launch.planning.plan import Plan
+from harness.launch.scheduling.capacity import Demand
 from harness.launch.scheduling.early_stopping import searches_of
-from harness.launch.scheduling.resources import Demand
 from harness.launch.scheduling.retries import Attempts
 from harness.launch.scheduling.scheduler import STOPPED, Scheduler
 from harness.tracking.metric_log import MetricLog

@@ -21,7 +21,7 @@ from harness.tracking.record import Runs
 
 pytest.importorskip("ray.tune")
 from harness.launch.ray_cluster import joined, kill_process
-from harness.launch.scheduling.hanging import LOOK_SECONDS, HangingRuns
+from harness.launch.scheduling.retries import LOOK_SECONDS, HangingRuns
 
 
 def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[str], Attempt]) -> None:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.launch.planning.plan import Plan, Planned, Status
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import Demand
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher

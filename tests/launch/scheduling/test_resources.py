@@ -19,7 +19,7 @@ from harness.launch.machines import GPU_MEMORY, NO_BFLOAT16, Gpus, gpus_of, mach
 from harness.launch.planning.cost_model import Cost, costs
 from harness.launch.planning.plan import Plan, Planned
 from harness.launch.planning.workers import SMALL_UPDATE_FLOPS
-from harness.launch.scheduling.resources import Demand, Rehearsed, choices, demands
+from harness.launch.scheduling.capacity import Demand, Rehearsed, choices, demands
 from harness.launch.site import Site, read_site
 from harness.models.resnet import ResNet
 

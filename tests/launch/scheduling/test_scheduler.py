@@ -16,7 +16,7 @@ pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
 
 from harness.launch.scheduling import scheduler
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import Demand
 from harness.launch.scheduling.scheduler import Scheduler
 from harness.launch.scheduling.sweep import _finished
 

@@ -21,7 +21,7 @@ from harness.kinds.linear import Linear
 from harness.launch.context import RunContext
 from harness.launch.ray_cluster import refused, versions
 from harness.launch.scheduling import trial
-from harness.launch.scheduling.resources import Demand
+from harness.launch.scheduling.capacity import Demand
 from harness.launch.scheduling.retries import LostError, UnplacedError
 from harness.launch.scheduling.scheduler import ELSEWHERE, STOPPED, reserved
 from harness.tracking.attempt import BusyError, TakenOverError

@@ -19,9 +19,17 @@ from torch.nn import functional as F
 
 from harness.core.errors import ConfigError
 from harness.models.byol_networks import MLP
-from harness.models.checkpoints.conventions import DEEPMIND, TORCH, pad_same
 from harness.models.checkpoints.deepmind_pickle import HaikuError, read_haiku, torchvision_names
-from harness.models.checkpoints.infer_architecture import MismatchError, Shape, build, fit, shape_of
+from harness.models.checkpoints.infer_architecture import (
+    DEEPMIND,
+    TORCH,
+    MismatchError,
+    Shape,
+    build,
+    fit,
+    pad_same,
+    shape_of,
+)
 from harness.models.checkpoints.torch_files import read_safetensors, read_torch
 from tests.support import GOLDEN_FOLDER
 

@@ -12,10 +12,16 @@ from torch import Tensor
 from torchvision.transforms.v2 import functional as F
 
 from harness.config.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.models.checkpoints.conventions import DEEPMIND, SIMCLR, TORCH, Conventions
-from harness.models.checkpoints.infer_architecture import MismatchError, build, fit
-from harness.models.checkpoints.simclr import read_simclr, torchvision_names
-from harness.models.checkpoints.tf_bundle import Checkpoint, CheckpointError
+from harness.models.checkpoints.infer_architecture import (
+    DEEPMIND,
+    SIMCLR,
+    TORCH,
+    Conventions,
+    MismatchError,
+    build,
+    fit,
+)
+from harness.models.checkpoints.simclr import Checkpoint, CheckpointError, read_simclr, torchvision_names
 from harness.models.resnet import ResNet
 from tests.support import GOLDEN_FOLDER
 

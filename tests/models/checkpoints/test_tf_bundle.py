@@ -22,7 +22,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays
 
-from harness.models.checkpoints.tf_bundle import Checkpoint, CheckpointError, is_checkpoint, masked_crc32c
+from harness.models.checkpoints.simclr import Checkpoint, CheckpointError, is_checkpoint, masked_crc32c
 from tests.support import GOLDEN_FOLDER
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"

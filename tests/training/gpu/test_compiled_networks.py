@@ -12,8 +12,7 @@ from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.byol_networks import Classifier
-from harness.models.depth_network import DepthNetwork
-from harness.models.fcn import FCN
+from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet, Stem
 from harness.training.gpu import compiled_networks
 from harness.training.gpu.compiled_networks import compile_encoder, compile_networks, compile_trained
