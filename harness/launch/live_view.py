@@ -123,6 +123,7 @@ class Board:
         self._lines = {line.run.key: line for line in lines(plan, runs)}
         self._read = dict.fromkeys(self._lines, 0)  # for each run, the number of the last call of `look` that read it
         self._looks = 0
+        self._queued: set[str] = set()  # the runs in `begun` that `look` has noticed
         self._moved: dict[str, tuple[int, float]] = {}  # for each run: its number of updates, and when it last changed
         self._reported: set[str] = set()
 
@@ -133,6 +134,11 @@ class Board:
         """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
         self._looks += 1
         unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED]
+        for key in unfinished:
+            # a run that has just begun waits for its turn; otherwise, new short runs would take all turns
+            if key in self._begun and key not in self._queued:
+                self._queued.add(key)
+                self._read[key] = self._looks - 1
         for key in unfinished if everything else heapq.nsmallest(READ_AT_ONCE, unfinished, self._turn):
             self._read[key] = self._looks
             line = self._lines[key] = _line(self._lines[key].run, self._runs)

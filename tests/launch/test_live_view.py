@@ -165,6 +165,21 @@ def test_each_look_reads_few_runs(planned: Planning, runs: Runs, monkeypatch: py
     board.look(everything=True)
 
 
+def test_the_board_keeps_up_with_short_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the board does not fall behind if six runs begin between two refreshes, and each lasts for five."""
+    plan, begun = planned(expand("5b", "laptop", seeds=20)), dict[str, int]()
+    board, now = Board(plan, runs, begun), 0
+
+    def read_status(_runs: Runs, key: str, _spec: object) -> Status:
+        return "missing" if key not in begun else "done" if now >= begun[key] + 5 else "running"
+
+    monkeypatch.setattr(live_view, "status", read_status)
+    for now in range(50):
+        begun |= {run.key: now for run in plan.runs[6 * now : 6 * now + 6]}
+        board.look()
+    assert sum(line.status == "done" for line in board.lines()) >= 6 * 40
+
+
 def test_a_run_that_makes_no_more_updates_is_named(
     planned: Planning, runs: Runs, two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
