@@ -132,6 +132,22 @@ def own_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
+def tuned_profile(own_checkout: Path) -> str:
+    """Return the name of a profile that changes two settings only for some rows."""
+    (own_checkout / "experiments" / "profiles" / "tuned.yaml").write_text("""\
+profile: tuned
+description: settings for some rows
+machine: cpu
+extends: laptop
+own:
+  raft_r18_300ep:
+    objective.tau_base: {complement: 125.0, when: {objective.predictor: false}}
+    optimizer.predictor_multiplier: {relative: 30.0, when: {model.predictor: [128]}}
+""")
+    return "tuned"
+
+
+@pytest.fixture
 def write(runs: Runs) -> Callable[..., Record]:
     """Return a function that writes the record of a run with the given spec and state."""
 

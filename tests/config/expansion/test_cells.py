@@ -12,7 +12,7 @@ import pytest
 from harness.config.expansion.expand import UNTRAINED, declared_cells, expand
 from harness.config.expansion.members import Expansion
 from harness.config.expansion.profile import read_profile
-from harness.config.parsing.declarations import profile_names, read_table, table_ids
+from harness.config.parsing.declarations import profile_names, table_ids
 from harness.config.specs.pretraining import Pretrain, RandomEncoder
 from harness.core.errors import ConfigError
 from harness.kinds.linear import Linear
@@ -165,28 +165,18 @@ def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> 
     assert {name: cell.schedule.warmup_epochs for name, cell in cells.items()} == {"mlp": 10, "linear": 5, "longer": 10}
 
 
-def test_the_general_conversion_applies_if_the_recipe_s_own_does_not() -> None:
+def test_the_general_conversion_applies_if_the_recipe_s_own_does_not(tuned_profile: str) -> None:
     """Check that a profile's rule for all recipes applies if the condition of its rule for one recipe is not met."""
-    cells = _subjects(expand("raft1", "laptop"))
+    cells = _subjects(expand("raft1", tuned_profile))
     assert {cells[name].objective.tau_base for name in ("byol_np", "raft_np", "byol_prime_np")} == {0.5}
     assert {cells[name].objective.tau_base for name in ("byol", "raft", "byol_lp")} == {0.98}
 
 
-def _conditions(profile: str) -> list[tuple[str, dict[str, object]]]:
-    """Return each condition `when` in a profile, with the name of the recipe to which the condition applies."""
-    parsed, _ = read_profile(profile)
-    return [(name, how.when) for name, maps in parsed.own.items() for how in maps.values() if how.when]
-
-
 @pytest.mark.parametrize("profile", profile_names())
-def test_every_condition_holds_for_some_cells_but_not_all(profile: str) -> None:
-    """Check that each condition in a profile is true for some cells but not for all; otherwise it would be useless."""
-    for recipe, when in _conditions(profile):
-        tables = [read_table(table)[0] for table in table_ids()]
-        cells = [(t, cell) for t in tables for cell in t.cells if (cell.recipe or t.recipe) == recipe]
-        met = [all(cell.set.get(key) == value for key, value in when.items()) for _, cell in cells]
-        assert any(met), f"{profile}: own.{recipe}: no cell meets {when}"
-        assert not all(met), f"{profile}: own.{recipe}: every cell meets {when}"
+def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
+    """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared."""
+    parsed, _ = read_profile(profile)
+    assert not [key for maps in (parsed.section("pretrain"), *parsed.own.values()) for key in maps if maps[key].when]
 
 
 def test_a_cell_can_set_optional_fields(table: Write) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
@@ -68,25 +67,9 @@ def test_cells_that_share_a_run_are_listed_once() -> None:
     ]
 
 
-@pytest.fixture
-def tuned(own_checkout: Path) -> str:
-    """Return the name of a profile that changes two settings only for some rows."""
-    (own_checkout / "experiments" / "profiles" / "tuned.yaml").write_text("""\
-profile: tuned
-description: settings for some rows
-machine: cpu
-extends: laptop
-own:
-  raft_r18_300ep:
-    objective.tau_base: {complement: 125.0, when: {objective.predictor: false}}
-    optimizer.predictor_multiplier: {relative: 30.0, when: {model.predictor: [128]}}
-""")
-    return "tuned"
-
-
-def test_settings_tuned_for_some_rows(example: Build, tuned: str) -> None:
+def test_settings_tuned_for_some_rows(example: Build, tuned_profile: str) -> None:
     """Check that a table reports the settings that the profile changes only for some rows."""
-    table = example("raft1", "none", tuned)
+    table = example("raft1", "none", tuned_profile)
     assert told(table, "byol_lp") == {"optimizer.predictor_multiplier": (None, 30.0)}, (
         "neutral values are not in a spec"
     )
@@ -94,10 +77,10 @@ def test_settings_tuned_for_some_rows(example: Build, tuned: str) -> None:
     assert told(table, "byol") == {}
 
 
-def test_settings_tuned_for_most_rows(tuned: str) -> None:
+def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
     """Check that a changed setting is reported for each affected cell, even if these are most cells of a figure."""
     shown = {one.cell for one in read_figure("raft5")[0].references()}
-    replaced = telling(member for member in expand("raft3", tuned).members if member.cell in shown)
+    replaced = telling(member for member in expand("raft3", tuned_profile).members if member.cell in shown)
     of = {cell: [one.here for one in told if one.setting == "objective.tau_base"] for cell, told in replaced.items()}
     assert of == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
 
