@@ -122,16 +122,16 @@ def speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
     """Return the speed of a machine for each `Form`, which is a combination of kind of run, encoder and image size.
 
     The speed is the number of operations of all finished runs with the same `Form`, divided by their device time.
-    Device time includes starting the run and reading images. If no run with the same `Form` has finished, the speed
-    that a rehearsal measured is used. Without a rehearsal, the speed is that of the trial updates by which a run
-    decides whether to compile its networks. Records that are damaged, or whose operations cannot be counted, are
-    skipped; the plan reports damaged records elsewhere.
+    Device time includes reading images. If no run with the same `Form` has finished, the speed that a rehearsal
+    measured is used. Without a rehearsal, the speed is that of the trial updates by which a run decides whether to
+    compile its networks. Records that are damaged, or whose operations cannot be counted, are skipped; the plan reports
+    damaged records elsewhere.
     """
     spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
-            seconds = 0.0 if record is None else device_seconds(record, machine)
+            seconds = 0.0 if record is None else device_seconds(record, machine) * _after_start(record)
             if record is None or seconds <= 0:
                 continue
             done = _work(record, runs)
@@ -141,6 +141,16 @@ def speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
         spent[done.form].append((done.flops, seconds))
     rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
     return _checked(runs, machine) | _rehearsed(rehearsal, machine) | _averaged(spent)
+
+
+def _after_start(record: Record) -> float:
+    """Return the fraction of a pretraining's time that came after its first update; 1 for other runs.
+
+    A short pretraining spends most of its time on compiling, which does not grow with the number of updates.
+    """
+    if record.kind != "pretrain" or not record.cost.get("wall_s"):
+        return 1.0
+    return 1 - record.cost.get("first_update_s", 0.0) / record.cost["wall_s"]
 
 
 def _averaged(spent: Mapping[Form, Sequence[tuple[float, float]]]) -> dict[Form, Speed]:

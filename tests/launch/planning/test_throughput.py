@@ -52,6 +52,16 @@ def test_speed_is_all_operations_divided_by_all_device_time(
     assert one.tflops == pytest.approx(first.evaluation.work(costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12)
 
 
+def test_the_time_for_compiling_is_not_extrapolated(
+    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+) -> None:
+    """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
+    subject = two_cells.members[0].subject
+    assert isinstance(subject, Pretrain)
+    write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
+    assert cost(subject, {}, Scale(a100, speeds(runs, a100))).device_hours == pytest.approx(2 / 3600)
+
+
 def test_other_seeds_are_planned_at_the_measured_time(
     runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
 ) -> None:
