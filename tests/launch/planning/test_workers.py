@@ -13,11 +13,12 @@ import pytest
 
 from harness.config.expansion.expand import expand
 from harness.core.errors import ConfigError
-from harness.launch.machines import Gpus
+from harness.launch.machines import Gpus, machine_named
 from harness.launch.planning.budget import Cluster, wall_hours
-from harness.launch.planning.cost_model import Speed, gpu_bytes
-from harness.launch.planning.plan import Plan
+from harness.launch.planning.cost_model import Scale, Speed, gpu_bytes
+from harness.launch.planning.plan import Plan, make_plan
 from harness.launch.planning.workers import is_small, recomputing, with_sharing, workers_of
+from harness.tracking.record import Runs
 
 Planner = Callable[..., Plan]
 
@@ -154,9 +155,10 @@ def test_a_choice_that_trains_gets_no_more_gpus_than_its_batch_allows(planned: P
 
 
 @pytest.mark.parametrize(("asked", "share"), [(None, 0.25), (0.5, 0.5), (1.0, 1.0)])
-def test_sharing_a_gpu_saves_only_idle_time(planned: Planner, asked: float | None, share: float) -> None:
+def test_sharing_a_gpu_saves_only_idle_time(runs: Runs, asked: float | None, share: float) -> None:
     """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
-    tiny, large = (planned(expand("5b", profile, seeds=1, cell="byol")) for profile in ("laptop", "imagenet"))
+    scale = Scale(machine_named("h100", "here"))
+    tiny, large = (make_plan([expand("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet"))
     cost, alone_hours = with_sharing(tiny, asked).runs[0].cost, 405 * 0.005 / 3600
     assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
     assert with_sharing(large, asked).runs == large.runs
