@@ -140,7 +140,8 @@ def test_executed_runs_are_planned_at_the_time_they_took(
     subject, evaluation = tiny
     took = {}
     for spec in (subject, evaluation):
-        took[spec.kind] = execute(write_spec(runs, spec), place).cost["worker_s"]
+        spent = execute(write_spec(runs, spec), place).cost
+        took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.pretrains else 0)
     cpu = machine_named("cpu", "here")
     scale = Scale(cpu, speeds(runs, cpu))
     subjects = {evaluation.subject: subject}

@@ -159,7 +159,7 @@ def test_sharing_a_gpu_saves_only_idle_time(runs: Runs, asked: float | None, sha
     """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
     scale = Scale(machine_named("h100", "here"))
     tiny, large = (make_plan([expand("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet"))
-    cost, alone_hours = with_sharing(tiny, asked).runs[0].cost, 405 * 0.005 / 3600
+    cost, alone_hours = with_sharing(tiny, asked).runs[0].cost, (40 * 1297 / 128) * 0.005 / 3600
     assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
     assert with_sharing(large, asked).runs == large.runs
     measured = replace(tiny, scale=replace(tiny.scale, measured={cost.form: Speed(1.0, runs=1)}))
