@@ -136,8 +136,10 @@ bench-tracking: .venv/ready ## check that MLflow with PostgreSQL keeps every met
 chaos: .venv/ready ## compare a sweep under random faults (SEED=0) with an undisturbed one; takes minutes
 	@.venv/bin/python -m tests.support.chaos $(if $(SEED),--seed $(SEED))
 
-docs: .venv/ready ## update the generated parts of docs/deviations.md
+docs: .venv/ready ## update the generated parts of docs/deviations.md and docs/results/
 	@.venv/bin/python -m harness.reporting.deviation_docs
+	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
+	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
 
 format: .venv/ready ## format the code with ruff
 	@.venv/bin/ruff check --fix

@@ -54,16 +54,16 @@ def test_the_documents_contain_the_current_results(built: Path) -> None:
 
 
 def test_the_results_on_photographs(own_checkout: Path) -> None:
-    """Check that docs/profiles.md contains the results in docs/results/cpu-evening.json.gz."""
-    file = CHECKOUT / "docs" / "results" / "cpu-evening.json.gz"
-    assert main(["report", "5b", "--profile", "cpu-evening", "--seeds", "1", "--from", str(file)]) == 0
+    """Check that the table and curves in docs/results/ are those of cpu-evening.json.gz; `make docs` updates them."""
+    kept = CHECKOUT / "docs" / "results"
+    scale = ["--profile", "cpu-evening", "--seeds", "1"]
+    assert main(["report", "5b", "figurecollapse", *scale, "--from", str(kept / "cpu-evening.json.gz")]) == 0
     built = own_checkout / "tables" / "built" / "cpu-evening-from-cpu-evening"
-    rows = csv.DictReader((built / "table5b.csv").open())
-    found = {row["cell"]: row["ours"] for row in rows if row["ours"]}
-    (untrained,) = re.findall(r"The untrained encoder has Top-1 ([\d.]+)\.", (built / "table5b.md").read_text())
-    told = (CHECKOUT / "docs" / "profiles.md").read_text()
-    for name, number in {"BYOL": found["byol"], "SimCLR": found["simclr"], "untrained": untrained}.items():
-        assert f"| {name} | {float(number):.1f} |" in told
+    # the SVG file is left out, because it depends on the version of matplotlib
+    for path in (*built.glob("table5b.*"), built / "figurecollapse.csv"):
+        assert path.read_bytes() == (kept / path.name).read_bytes(), f"{path.name} is out of date; run `make docs`"
+    rows = [line for line in (built / "table5b.md").read_text().splitlines() if line.startswith("|")]
+    assert "\n".join(rows) in (kept / "README.md").read_text()
 
 
 def test_every_command_of_the_way_to_table_5b_has_its_time() -> None:
