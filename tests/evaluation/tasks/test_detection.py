@@ -267,7 +267,8 @@ def calibrated(scenes: Dataset) -> ResNet:
 def test_it_learns(spec: Detection, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a short training finds many more objects than predicting the mean box everywhere."""
     more = replace(spec, edges=(32, 48), test_edge=40, anchors=(12, 24), learning_rate=0.02, drops=(0.9,))
-    more = replace(more, warmup_steps=20, steps=150, batch=4, weight_decay=1e-4)
+    # with three seeds, AP50 was 15 to 20 after 300 updates, but only 4 to 9 after 150
+    more = replace(more, warmup_steps=20, steps=300, batch=4, weight_decay=1e-4)
     task = DetectionTraining(more, calibrated(scenes), scenes, Ranks.join(4, 1))
     for step, batch in enumerate(task.feed(0)):
         task.update(step, batch)
