@@ -15,8 +15,8 @@ from tests.support.checkout import Checkout
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
 # Settings of the cells in which faults are planted, and what is printed about each fault.
 CELLS: dict[str, dict[str, Any]] = {
+    "whole": {},  # must be first, because a rehearsal evaluates only the encoder of the first cell
     "unsaved": {"objective.normalization": "layer"},
-    "whole": {},
     "full": {"objective.normalization": "batch"},
     "dying": {"objective.target": "online", "objective.tau_base": None},
 }
