@@ -115,8 +115,8 @@ class ActiveRun:
     def end(self, record: Record) -> Record:
         """Write the final record, with the cost of the run added, and return it."""
         world, _ = world_and_rank()
-        seen = self.observer
-        cost = {"wall_s": seen.spent_s, "worker_s": seen.spent_s * world}
+        seen, spent_s = self.observer, self.observer.spent_s
+        cost = {"wall_s": spent_s, "worker_s": spent_s * world}
         if seen.companions_s:
             cost["companions_worker_s"] = seen.companions_s * world
         if (peak := peak_bytes()) is not None:
