@@ -103,7 +103,7 @@ def _optuna(
         for values, _ in scored
     ]
     return OptunaSearch(
-        dict(domains),
+        OptunaSearch.convert_search_space(dict(domains)),
         metric="accuracy",
         mode="max",
         seed=seed,
