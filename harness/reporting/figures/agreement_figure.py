@@ -78,16 +78,25 @@ def _points(axes: Axes, tables: Sequence[Table], looks: Sequence[dict[str, Any]]
     """Draw a point for each number, with lines for the half-ranges; points with collapsed seeds are hollow."""
     axes.plot([0, 100], [0, 100], color=GREY, linewidth=0.6, linestyle=":")
     for table, look in zip(tables, looks, strict=True):
-        for one, ours, paper in compared(table):
+        for collapsed in (False, True):  # a call for each point would take seconds
+            points = [
+                (paper.mean, ours, one.half_range or 0.0, paper.half_range or 0.0)
+                for one, ours, paper in compared(table)
+                if bool(one.collapsed) == collapsed
+            ]
+            if not points:
+                continue
+            x, y, yerr, xerr = zip(*points, strict=True)
             axes.errorbar(
-                paper.mean,
-                ours,
-                xerr=paper.half_range,
-                yerr=one.half_range,
+                x,
+                y,
+                xerr=xerr,
+                yerr=yerr,
+                linestyle="none",
                 elinewidth=0.6,
                 markersize=4,
                 markeredgewidth=0.8,
-                markerfacecolor="white" if one.collapsed else look["color"],
+                markerfacecolor="white" if collapsed else look["color"],
                 **look,
             )
     axes.set(xlim=(-2, 102), ylim=(-2, 102), aspect="equal", anchor="N", xlabel="Paper (%)", ylabel="Ours (%)")
