@@ -88,7 +88,13 @@ def waiting(seconds: float) -> Callable[..., None]:
 
         key, began = config["key"], time.time()
         record = Record(
-            key=key, kind="pretrain", state="running", spec={}, commit="", environment={}, started_unix_s=began
+            key=key,
+            kind="pretrain",
+            state="running",
+            spec={},
+            commit="",
+            environment={"pid": os.getpid()},
+            started_unix_s=began,
         )
         attempt = begin(Runs(Path(context.runs)), key, lambda _: record)
         assert isinstance(attempt, Attempt)
@@ -120,12 +126,12 @@ def swept(site: Site, number: int) -> list[Record]:
     return sorted(records, key=lambda record: record.started_unix_s)
 
 
-def starting_s(records: Sequence[Record]) -> float:
-    """Return how many seconds this machine needs to start a process for each of these runs.
-
-    Each run must be the first one in its process, so that `cpu_s` is the CPU time of starting the process.
-    """
-    return sum(record.cost["cpu_s"] for record in records) / cores()
+def first_in_their_process(records: Sequence[Record]) -> list[Record]:
+    """Return the first run of each process, given all runs in the order of their starts."""
+    first: dict[object, Record] = {}
+    for record in records:
+        first.setdefault(record.environment["pid"], record)
+    return list(first.values())
 
 
 def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
@@ -146,17 +152,21 @@ def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
             records = swept(site, runs)
         busy, again_unix_s = time.process_time() - busy, time.time()
         again = swept(site, runs + places)
-    full_unix_s = records[places - 1].started_unix_s
+    first = first_in_their_process(records)[:places]
+    full_unix_s = first[-1].started_unix_s
+    later = sum(record.started_unix_s > full_unix_s for record in records)
+    if len(first) < places or later * seconds / places < 2 * SETTLED_SECONDS:
+        raise SystemExit(f"the sweep ended too soon to be measured on {places} places; use more --runs")
     steady = [one for one in samples if one.time_unix_s > full_unix_s + SETTLED_SECONDS]
     steady_s = steady[-1].time_unix_s - steady[0].time_unix_s
     return {
         "sweep_s": records[-1].started_unix_s + seconds - began_unix_s,
-        "steady_share": (records[-1].started_unix_s - full_unix_s) / ((runs - places) * seconds / places),
+        "runs_s": runs * seconds / places,
+        "steady_share": (records[-1].started_unix_s - full_unix_s) / (later * seconds / places),
         "fill_s": full_unix_s - began_unix_s,
-        "fill_cpu_s": starting_s(records[:places]),
+        "fill_cpu_s": sum(record.cost["cpu_s"] for record in first) / cores(),
         "driver_cpu_s_a_run": busy / runs,
         "restart_s": again[0].started_unix_s - again_unix_s,
-        "restart_cpu_s": starting_s(again),
         "memory_growth_mb": max(one.memory_mb for one in steady) - steady[0].memory_mb,
         "file_operations_a_second": (steady[-1].operations - steady[0].operations) / steady_s,
     }
@@ -164,11 +174,10 @@ def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
 
 def goals(found: dict[str, float]) -> Iterator[tuple[str, float, float]]:
     """Yield a description, the result and its upper limit for each measurement that has a limit."""
-    yield "time of the sweep, relative to that of its runs, once all places are taken", found["steady_share"], 1.1
-    # on a cluster, the nodes start the processes of the runs at the same time, but here they share a few cores
-    free = "without the CPU time of starting the processes"
-    yield f"seconds until all places are taken, {free}", found["fill_s"] - found["fill_cpu_s"], 30
-    yield f"seconds until a restarted sweep executes runs, {free}", found["restart_s"] - found["restart_cpu_s"], 30
+    yield "time of the sweep, relative to that of its runs", found["sweep_s"] / found["runs_s"], 1.1
+    yield "the same once all places are taken", found["steady_share"], 1.1
+    yield "seconds until all places are taken", found["fill_s"], 30
+    yield "seconds until a restarted sweep executes runs", found["restart_s"], 30
     yield "growth of the sweep's memory in MB", found["memory_growth_mb"], 200
     yield "file operations of the sweep per second", found["file_operations_a_second"], 100
 
@@ -183,7 +192,8 @@ def main() -> int:
     chosen = parser.parse_args()
     found = measure(chosen.runs, chosen.seconds, chosen.places)
     print(f"{chosen.runs} runs of {chosen.seconds:g} s on {chosen.places} places took {found['sweep_s']:.0f} s")
-    print(f"all places were taken after {found['fill_s']:.0f} s, on {cores()} cores")
+    # on a cluster, the nodes start these processes at the same time
+    print(f"starting a process for each place kept {cores()} cores busy for {found['fill_cpu_s']:.0f} s")
     missed = 0
     for told, value, limit in goals(found):
         missed += value > limit
