@@ -34,7 +34,7 @@ CURVE = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rat
 
 @dataclass(frozen=True)
 class Goal:
-    """A command that is measured, with the longest time it may take if MLflow's database is a local file."""
+    """A command that is measured, with the longest time it may take."""
 
     name: str
     command: str
@@ -129,7 +129,7 @@ def timed(words: str, profile: str, home: Path, root: Path, uri: str) -> tuple[f
     """Run a command of `harness`; return its wall time and CPU time in seconds, and its peak memory in GB."""
     environment = {**os.environ, "HARNESS_HOME": str(home), "HARNESS_ROOT": str(root), "MLFLOW_TRACKING_URI": uri}
     started = time.monotonic()
-    command = [sys.executable, "-m", "harness", *words.split(), *(("--profile", profile) if words != "sync" else ())]
+    command = [sys.executable, "-m", "harness", *words.split(), *(("--profile", profile) if "report" in words else ())]
     process = subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL)
     _, code, used = os.wait4(process.pid, 0)
     if code:
@@ -173,6 +173,9 @@ def main() -> int:
             from tests.support.mlflow_server import Server  # noqa: PLC0415  # part of the tests
 
             uri = stack.enter_context(Server(Path(scratch), uri)).uri
+            seconds, busy, memory = timed("sync --verify", chosen.profile, home.resolve(), root, uri)
+            found["comparing every run"] = {"wall_s": seconds, "cpu_s": busy, "memory_gb": memory}
+            print(f"comparing every run with the server, which fills the cache: {seconds:.1f} s", flush=True)
         for goal in GOALS:
             if goal.forget:
                 forget(home)

@@ -78,9 +78,9 @@ def _parser() -> _Parser:
     _add_prepare(prepare)
     results = verbs.add_parser("export-results", help="write a file with all data that reports need")
     results.add_argument("file", type=Path, metavar="FILE.json[.gz]")
-    verbs.add_parser("sync", help="send all records and metrics to MLflow").add_argument(
-        "--rebuild", action="store_true", help="delete all runs from MLflow first, then send them again"
-    )
+    sync = verbs.add_parser("sync", help="send all records and metrics to MLflow")
+    sync.add_argument("--rebuild", action="store_true", help="delete all runs from MLflow first, then send them again")
+    sync.add_argument("--verify", action="store_true", help="compare every run with MLflow, even among thousands")
     verbs.add_parser("ui", help="show the runs in MLflow's web interface").add_argument(
         "--port", type=_positive, default=5000, metavar="N", help="default: %(default)s"
     )

@@ -24,8 +24,8 @@ from harness.launch.library import garbage_collection
 from harness.launch.planning.plan import Plan
 from harness.launch.site import Site, commit, read_site
 from harness.tracking.results import Live, runs_page, write_results_file
-from harness.tracking.store import ARTIFACTS, Store, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.store import ARTIFACTS, Store, Stored, StoreError
+from harness.tracking.sync import sync, sync_cached
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, because the web interface has no password
 
@@ -77,18 +77,20 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     return checkpoint_exchange.export_encoder(key, form, out, site, say)
 
 
-def sync_all(rebuild: bool) -> int:
+def sync_all(rebuild: bool, verify: bool) -> int:
     """Send the records and metrics of all runs to MLflow; repeating the command does no harm."""
     site = read_site()
-    changed = _synced(open_store(site), site, all_plans(site), rebuild)
+    changed, _ = _synced(open_store(site), site, all_plans(site), rebuild, verify)
     say(f"{len(changed)} of {len(site.runs.keys())} runs sent to {masked(site.tracking_uri)}")
     return 0
 
 
-def _synced(store: Store, site: Site, plans: Sequence[Plan], rebuild: bool = False) -> list[str]:
+def _synced(
+    store: Store, site: Site, plans: Sequence[Plan], rebuild: bool = False, verify: bool = False
+) -> tuple[list[str], dict[str, Stored]]:
     labels = {key: own for plan in plans for key, own in plan.labels().items()}
     try:
-        return sync(site.runs, store, site.runs.keys(), labels, warn, rebuild)
+        return sync_cached(site.runs, store, site.runs.keys(), labels, warn, rebuild, verify)
     except StoreError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None
 
@@ -97,10 +99,10 @@ def export_results(file: Path) -> int:
     """Write everything that reports need, for every run of every table, to one file."""
     site = read_site()
     store, plans = open_store(site), all_plans(site)
-    _synced(store, site, plans)
+    _, known = _synced(store, site, plans)
     keys = set().union(*(plan.keys() for plan in plans))
     try:
-        written = write_results_file(file, Live(store, site.runs), keys, commit())
+        written = write_results_file(file, Live(store, site.runs, known), keys, commit())
     except OSError as error:
         raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
     size = file.stat().st_size / 1e6

@@ -40,8 +40,8 @@ from harness.reporting.tables.aggregate import Table, build_table, collect
 from harness.reporting.tables.files import render_markdown, write_table
 from harness.tracking.results import Live, Results, ResultsFile
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import MemoryStore, Store, Stored, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.store import MemoryStore, Store, StoreError
+from harness.tracking.sync import sync, sync_cached
 
 
 @dataclass(frozen=True)
@@ -324,17 +324,15 @@ def live(plan: Plan, site: Site) -> Results:
     """
     # for unreadable records, `plan_of` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    labels, store, known = plan.labels(), open_store(site), dict[str, Stored]()
+    labels, store = plan.labels(), open_store(site)
     try:
-        sent = sync(site.runs, store, keys, labels, warn, unchanged=known)
-        results = Live(store, site.runs, known)
-        results.find(sent)  # all at once, instead of table by table
+        _, known = sync_cached(site.runs, store, keys, labels, warn)
     except StoreError as error:
         warn(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
         store = MemoryStore(site.tracking_uri)
         sync(site.runs, store, keys, labels, warn)
         return Live(store, site.runs)
-    return results
+    return Live(store, site.runs, known)
 
 
 def as_synced(plan: Plan, site: Site) -> Results:
