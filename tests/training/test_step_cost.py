@@ -34,33 +34,35 @@ def reckoned(*options: str) -> dict[str, Any]:
     return found
 
 
+def roofline_gigabytes(encoder: str, size: int) -> float:
+    """Return the memory traffic from which `bench/step.py` calculates the roofline, for 256 images."""
+    a_pixel, an_update = MOVED[encoder]
+    return (a_pixel * size**2 * 256 + an_update) / 1e9
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("gpus", [1, 8])
 def test_cost_of_a_compiled_update(gpus: int) -> None:
-    """Check the kernels, the memory traffic and the collectives of a compiled update against upper limits."""
+    """Check the kernels, the memory traffic and the collectives of a compiled update against upper limits.
+
+    Counting takes minutes, so this test also checks what was derived from the counts for one GPU: the benchmark's
+    traffic, and the speeds in machines.yaml, which are 0.85 of the predicted ones.
+    """
     found = reckoned("--gpus", str(gpus))
     assert found["kernels"] <= 1600
     assert found["gigabytes"] <= 300
     assert found["collectives"] <= COLLECTIVES[gpus]
+    if gpus == 1:
+        assert roofline_gigabytes("resnet50", 224) == pytest.approx(found["gigabytes"], rel=0.02)
+        for name in ("a10", "a100", "l4", "l40s", "h100", "h200"):
+            machine = machine_named(name, "here")
+            assert machine.assumed_precision == "bf16"
+            assert machine.assumed_fraction == pytest.approx(0.85 * found[name]["of_peak"], abs=1e-3), name
 
 
 @pytest.mark.long
-def test_machines_file_has_the_predicted_speeds() -> None:
-    """Check that machines.yaml assumes 0.85 of the speed that `bench/step_cost.py` predicts for each GPU."""
-    found = reckoned()
-    for name in ("a10", "a100", "l4", "l40s", "h100", "h200"):
-        machine = machine_named(name, "here")
-        assert machine.assumed_precision == "bf16"
-        assert machine.assumed_fraction == pytest.approx(0.85 * found[name]["of_peak"], abs=1e-3), name
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("encoder", "size", "profile"), [("resnet50", 224, "imagenet"), ("resnet18", 96, "cifar10")])
-def test_the_benchmark_knows_the_traffic(encoder: str, size: int, profile: str) -> None:
-    """Check the memory traffic from which `bench/step.py` calculates the roofline."""
-    a_pixel, an_update = MOVED[encoder]
-    counted = reckoned("--profile", profile)["gigabytes"]
-    assert (a_pixel * size**2 * 256 + an_update) / 1e9 == pytest.approx(counted, rel=0.02)
+def test_the_benchmark_knows_the_traffic_of_resnet18() -> None:
+    assert roofline_gigabytes("resnet18", 96) == pytest.approx(reckoned("--profile", "cifar10")["gigabytes"], rel=0.02)
 
 
 @pytest.mark.long
