@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import gc
 import importlib.util
 import os
 import shutil
@@ -34,6 +35,8 @@ if not torch.cuda.is_available():  # tests.support.accelerator pretends to be a 
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.
     import tests.support.accelerator  # noqa: F401
 os.environ |= FAIR_RAY  # tests and the processes that they start use these settings of Ray
+# Python looks for garbage after every 700 new objects, which slows down the imports of all test files.
+gc.set_threshold(50_000)
 # Hypothesis generates the same examples every time, so that a failure is due to a change in the code. An example has no
 # time limit, since the machine may be busy.
 settings.register_profile("repeatable", deadline=None, derandomize=True, max_examples=50)
@@ -49,6 +52,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         for item in items:
             if item.get_closest_marker(name):
                 item.add_marker(pytest.mark.skip(reason=f"no {name} here"))
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from scanning all imported modules again and again."""
+    gc.freeze()
 
 
 @pytest.fixture(scope="session")
