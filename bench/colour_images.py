@@ -1,4 +1,4 @@
-"""Generate small images in colour, and a profile like `laptop` that uses them; docs/log.md says what for.
+"""Generate small images in colour, and a profile like `laptop` that uses them; docs/log.md has the results.
 
     python -m bench.colour_images patterns FOLDER
     harness prepare patterns --imagefolder FOLDER/patterns
