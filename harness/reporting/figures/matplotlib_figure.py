@@ -22,6 +22,7 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.font_manager import FontProperties
+from matplotlib.layout_engine import ConstrainedLayoutEngine
 from matplotlib.legend import Legend
 from matplotlib.lines import Line2D
 from matplotlib.patheffects import withStroke
@@ -114,14 +115,15 @@ def draw(picture: Picture) -> Figure:
         legend.set_loc("lower left")
         legend.set_bbox_to_anchor((EDGE / width, (EDGE + _height(notes) + GAP) / height))
     area = (EDGE / width, bottom / height, 1 - 2 * EDGE / width, rows * PANEL / height)
-    figure.set_layout_engine("constrained", rect=area, w_pad=0.02, h_pad=0.03, wspace=0.04, hspace=0.03)
+    layout = ConstrainedLayoutEngine(rect=area, w_pad=0.02, h_pad=0.03, wspace=0.04, hspace=0.03)
+    figure.set_layout_engine(layout)
     axes = figure.subplots(rows, columns, squeeze=False)
     for spare in axes.flat[len(picture.panels) :]:
         spare.remove()
     for one, shown in zip(axes.flat, picture.panels, strict=False):
         _panel(one, shown)
-    figure.draw_without_rendering()  # computes the positions of all parts of the figure
-    figure.set_layout_engine("none")
+    layout.execute(figure)
+    figure.set_layout_engine(None)  # with any engine, even "none", saving would draw the figure twice
     # Round the positions of the panels, because varying last digits would change the ids in the SVG file.
     for one in figure.axes:
         one.set_position(tuple(round(edge, 9) for edge in one.get_position().bounds))

@@ -30,7 +30,9 @@ def _picture(figure: str, state: State = done, profile: str = "imagenet", like_p
 
 def _drawn(shown: Picture) -> Figure:
     with mpl.style.context(["default", STYLE]):
-        return draw(shown)
+        figure = draw(shown)
+        figure.draw_without_rendering()  # places the texts of the legend, as saving does
+    return figure
 
 
 @pytest.fixture(scope="module", params=figure_ids())
