@@ -80,17 +80,25 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
 def sync_all(rebuild: bool, verify: bool) -> int:
     """Send the records and metrics of all runs to MLflow; repeating the command does no harm."""
     site = read_site()
-    changed, _ = _synced(open_store(site), site, all_plans(site), rebuild, verify)
-    say(f"{len(changed)} of {len(site.runs.keys())} runs sent to {masked(site.tracking_uri)}")
+    store, thorough = open_store(site), rebuild or verify
+    sent, known = _synced(store, site, all_plans(site) if thorough else (), rebuild, verify)
+    if sent and not thorough:  # only now find the tables of the runs, because planning all tables takes seconds
+        _synced(store, site, all_plans(site), keys=sorted(known))
+    say(f"{len(sent)} of {len(site.runs.keys())} runs sent to {masked(site.tracking_uri)}")
     return 0
 
 
 def _synced(
-    store: Store, site: Site, plans: Sequence[Plan], rebuild: bool = False, verify: bool = False
+    store: Store,
+    site: Site,
+    plans: Sequence[Plan],
+    rebuild: bool = False,
+    verify: bool = False,
+    keys: list[str] | None = None,
 ) -> tuple[list[str], dict[str, Stored]]:
     labels = {key: own for plan in plans for key, own in plan.labels().items()}
     try:
-        return sync_cached(site.runs, store, site.runs.keys(), labels, warn, rebuild, verify)
+        return sync_cached(site.runs, store, keys or site.runs.keys(), labels, warn, rebuild, verify)
     except StoreError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None
 

@@ -16,7 +16,8 @@ from harness.config.expansion.expand import expand
 from harness.config.specs.pretraining import Pretrain
 from harness.tracking.record import Record, Runs
 from harness.tracking.results import ResultsFile
-from harness.tracking.store import MemoryStore
+from harness.tracking.sqlite_store import store_at
+from harness.tracking.store import NAME, MemoryStore
 from tests.support import CHECKOUT
 
 
@@ -125,3 +126,15 @@ def test_results_to_an_unwritable_folder(
     assert main(["export-results", "file/results.json"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert line.startswith("harness: file/results.json cannot be written")
+
+
+@pytest.mark.usefixtures("home")
+def test_sync_plans_the_tables_only_to_name_new_runs(
+    runs: Runs, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["sync"]) == 0
+    found = store_at(f"sqlite:///{runs.path.parent / 'mlflow.db'}").find(runs.keys())
+    assert [run.labels[NAME] for run in found.values() if "table.5b" in run.labels] == ["table5b/byol/seed0/pretrain"]
+    monkeypatch.setattr("harness.commands.maintenance.all_plans", lambda _: pytest.fail("the tables were planned"))
+    assert main(["sync"]) == 0
+    assert [line.split(" runs sent")[0] for line in capsys.readouterr().out.splitlines()] == ["2 of 2", "0 of 2"]
