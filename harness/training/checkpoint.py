@@ -46,15 +46,17 @@ class Checkpoints:
     def save(self, step: int, state: dict[str, Any]) -> Path:
         """Save a checkpoint atomically.
 
-        Delete all checkpoints but the last two, and unfinished files that killed processes have left.
+        Keep only this checkpoint and the one before it. Checkpoints of later updates go too: the run has skipped them
+        because they were unreadable. So do unfinished files that killed processes have left.
         """
         self.folder.mkdir(parents=True, exist_ok=True)
         for left in self.folder.glob(".checkpoint-*"):
             left.unlink()
         path = self.folder / f"checkpoint-{step:09d}.pt"
         write_durably(path, lambda file: _write({"step": step, "state": state}, file))
-        for old in self._paths()[:-KEPT]:
-            old.unlink()
+        paths = self._paths()
+        for other in set(paths) - set(paths[: paths.index(path) + 1][-KEPT:]):
+            other.unlink()
         return path
 
     def latest(self) -> tuple[int, dict[str, Any]] | None:

@@ -56,6 +56,18 @@ def test_an_unreadable_checkpoint_is_replaced_by_the_previous_one(
     assert str(newest) in said[0]
 
 
+def test_unreadable_checkpoints_do_not_displace_new_ones(tmp_path: Path) -> None:
+    """Check that a run that has to begin again keeps its progress, although the damaged files have higher numbers."""
+    checkpoints = Checkpoints(tmp_path, lambda _: None)
+    for step in (100, 200):
+        checkpoints.save(step, {}).write_bytes(b"")
+    assert checkpoints.latest() is None
+    for step in (1, 2):
+        checkpoints.save(step, {"value": step})
+        assert checkpoints.latest() == (step, {"value": step})
+    assert names(tmp_path) == ["checkpoint-000000001.pt", "checkpoint-000000002.pt"]
+
+
 def test_a_checkpoint_with_a_changed_bit_is_skipped(tmp_path: Path) -> None:
     """Check that a checkpoint in which one bit was changed is either read correctly or skipped."""
     checkpoints = Checkpoints(tmp_path, lambda _: None)
