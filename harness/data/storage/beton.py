@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 
 Bytes = NDArray[np.uint8]
-REPLACE = "delete this file if it is in HARNESS_SCRATCH; otherwise delete its folder, and prepare the dataset again"
+REPLACE = "if this is a copy in HARNESS_SCRATCH, it is replaced; otherwise delete its folder, and prepare it again"
 
 FORMAT = 2  # the version of the file format, which has not changed since FFCV 1.0
 ENCODINGS = ("jpeg", "rgb")  # formats of stored images; the first field of a .beton file is named after the format
@@ -42,6 +42,14 @@ CHECKED = 1  # value that marks a file with checksums, at a place in the header 
 SAMPLES_AT = HEADER.itemsize + (1 + len(FIELDS)) * FIELD.itemsize  # where the metadata of the images begins in the file
 
 _open: weakref.WeakSet[Beton] = weakref.WeakSet()
+
+
+class DamagedError(DataError):
+    """Raised if the content of the file at `path` has changed since it was written."""
+
+    def __init__(self, problem: str, remedy: str, path: Path | None = None) -> None:
+        super().__init__(problem, remedy)
+        self.path = path
 
 
 def forget_checks() -> None:
@@ -112,7 +120,8 @@ class Beton:
                 changed.append(str(self.indices[position]))
         if changed:
             named = f"{', '.join(changed[:10])}{' and others' if len(changed) > 10 else ''}"
-            raise DataError(f"{self.path}: these images have changed since they were written: {named}", REPLACE)
+            problem = f"{self.path}: these images have changed since they were written: {named}"
+            raise DamagedError(problem, REPLACE, self.path)
 
     def pixels(self, order: np.ndarray) -> Bytes:
         """Return a copy of the images at these positions as uint8 NHWC.
@@ -181,7 +190,7 @@ class Beton:
         return DataError(f"{self.path} is of another version of the harness, or no dataset ({why})", self._remedy())
 
     def _broken(self, why: str) -> DataError:
-        return DataError(f"{self.path} is broken: {why}", self._remedy())
+        return DamagedError(f"{self.path} is broken: {why}", self._remedy(), self.path)
 
     def _remedy(self) -> str:
         return f"run `harness prepare {self.path.parent.name}`"  # the folder of a dataset has the dataset's name

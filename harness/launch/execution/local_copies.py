@@ -40,6 +40,12 @@ def dataset_of(name: str, context: RunContext, observer: RunObserver) -> Dataset
     return replace(dataset, nearest=Copies(dataset.manifest, Path(context.scratch), observer).nearest)
 
 
+def discard_copy(path: Path | None, context: RunContext) -> None:
+    """Delete a damaged file if it is a copy on the node's own disk, so that the next attempt makes a new copy."""
+    if path and context.scratch and path.is_relative_to(context.scratch) and not path.is_relative_to(context.data):
+        path.unlink(missing_ok=True)
+
+
 class Copies:
     """Copies of a dataset's files on the node's own disk.
 

@@ -23,12 +23,13 @@ from harness.config.parsing.method_file import COPY
 from harness.config.specs.datasets import find_own
 from harness.config.specs.kinds import Run
 from harness.config.specs.pretraining import Pretrain
-from harness.data.storage.beton import forget_checks
+from harness.data.storage.beton import DamagedError, forget_checks
 from harness.evaluation.protocol.scorer import Scorer, own_accuracy
 from harness.evaluation.protocol.seal import ScoredTask, Seal
 from harness.evaluation.tasks.knn import online_knn
 from harness.launch.context import RunContext
 from harness.launch.execution.active_run import ActiveRun, load_encoder, start_run
+from harness.launch.execution.local_copies import discard_copy
 from harness.launch.execution.run_observer import never_requested, read_progress
 from harness.launch.execution.update_check import compile_where_proven
 from harness.models.resnet import recompute
@@ -81,6 +82,9 @@ def execute(
             if theirs is not None:
                 begun.append(theirs)
         return _work(begun, context)
+    except DamagedError as error:
+        discard_copy(error.path, context)
+        raise
     except OSError as error:
         if error.errno in FULL:
             raise _without_space(runs) from error

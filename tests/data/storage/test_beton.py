@@ -65,7 +65,7 @@ def test_changed_images_are_named(tmp_path: Path) -> None:
     damaged, named = Beton(path), ", ".join(str(wanted[position].index) for position in (3, 17))
     damaged.verify(np.array([0, 1, 2, 4]))
     for _ in range(2):
-        with pytest.raises(DataError, match=rf"a\.beton: these images have changed .*: {named}; delete"):
+        with pytest.raises(DataError, match=rf"a\.beton: these images have changed .*: {named}; if this is a copy"):
             damaged.verify(np.arange(30))
 
 

@@ -94,7 +94,7 @@ def test_only_the_files_that_a_run_reads_are_copied(
 def test_a_run_reads_the_copy(
     runs: Runs, shared: Path, scratch: Path, tiny: tuple[Pretrain, Linear], place: RunContext
 ) -> None:
-    """Check that a run gives the same results with a local copy of its dataset, and fails if the copy was changed."""
+    """Check that a run gives the same results with a local copy of its dataset, and replaces a damaged copy."""
     spec = tiny[0]
     place = replace(place, data=str(shared), scratch=str(scratch))
     elsewhere = [Runs(runs.path.with_name(name)) for name in ("shared", "changed")]
@@ -103,8 +103,18 @@ def test_a_run_reads_the_copy(
     key = write_spec(elsewhere[0], spec)
     assert record.results == execute(key, replace(place, runs=str(elsewhere[0].path), scratch="")).results
     change(next(scratch.rglob("train.beton")), 1000)
-    with pytest.raises(DataError, match=r"train\.beton: these images have changed .*; delete this file if"):
-        execute(write_spec(elsewhere[1], spec), replace(place, runs=str(elsewhere[1].path)))
+    key, again = write_spec(elsewhere[1], spec), replace(place, runs=str(elsewhere[1].path))
+    with pytest.raises(DataError, match=r"train\.beton: these images have changed .*; if this is a copy"):
+        execute(key, again)
+    assert execute(key, again).results == record.results
+
+
+def test_an_original_is_never_discarded(shared: Path, place: RunContext) -> None:
+    """Check that a damaged dataset stays, even if it is prepared below the folder for copies."""
+    original = shared / "digits" / "train.beton"
+    for scratch in ("", str(shared), str(shared.parent)):
+        local_copies.discard_copy(original, replace(place, data=str(shared), scratch=scratch))
+    assert original.exists()
 
 
 def test_a_folder_that_others_can_write_is_not_read(scratch: Path, opened: Callable[..., Dataset]) -> None:
