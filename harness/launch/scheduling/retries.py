@@ -52,6 +52,14 @@ class UnplacedError(LostError):
     """
 
 
+class UnsuitableError(UnplacedError):
+    """Raised on a node that no run of the sweep can use; `node` is Ray's id of this node."""
+
+    def __init__(self, problem: str, node: str = "") -> None:
+        super().__init__(problem)
+        self.node = node
+
+
 class Attempts:
     """Counts the failed attempts of a sweep, and writes each of them to the file attempts.jsonl of its run.
 
@@ -76,7 +84,7 @@ class Attempts:
 
     def note(self, key: str, error: BaseException) -> None:
         """Record that an attempt to execute the run `key` has ended with this error."""
-        cause = getattr(error, "cause", None) or error
+        cause = _cause(error)
         if isinstance(cause, UnplacedError) and not self._unplaced_too_long(key, cause):
             return
         self._unplaced_since.pop(key, None)  # if the run waits for CPUs and GPUs again, that time is measured from 0
@@ -150,19 +158,29 @@ class Attempts:
 class Noting(Callback):
     """Passes errors of failed attempts from Ray Tune to `attempts`, and calls `started` when a trial starts.
 
+    `refuse` is called with the id of each unsuitable node, which may have no access to the files of the sweep.
+
     Ray Tune calls `on_trial_error` only after it has told our scheduler that the attempt has ended.
 
     An exception in `on_trial_error` would end the whole sweep, so this method must not pass on errors of the storage.
     """
 
-    def __init__(self, attempts: Attempts, started: Callable[[str], None]) -> None:
-        self._attempts, self._started = attempts, started
+    def __init__(self, attempts: Attempts, started: Callable[[str], None], refuse: Callable[[str], None]) -> None:
+        self._attempts, self._started, self._refuse = attempts, started, refuse
 
     def on_trial_start(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
         self._started(trial.trial_id)
 
     def on_trial_error(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
-        self._attempts.note(trial.config["key"], _error_of(trial))
+        error = _error_of(trial)
+        if isinstance(cause := _cause(error), UnsuitableError):
+            self._refuse(cause.node)
+        self._attempts.note(trial.config["key"], error)
+
+
+def _cause(error: BaseException) -> BaseException:
+    """Return the exception of another process that Ray has wrapped in `error`, or else `error` itself."""
+    return getattr(error, "cause", None) or error
 
 
 def _error_of(trial: Any) -> BaseException:

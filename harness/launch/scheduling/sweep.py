@@ -20,7 +20,17 @@ from harness.launch.library.garbage_collection import delete_features
 from harness.launch.live_view import LiveView
 from harness.launch.machines import Gpus, gpus_of
 from harness.launch.planning.plan import Plan, Planned, Status, status
-from harness.launch.ray_cluster import LOST_SECONDS, HeadWatchdog, anchor, connected, leaving, living, refused, versions
+from harness.launch.ray_cluster import (
+    LOST_SECONDS,
+    HeadWatchdog,
+    anchor,
+    connected,
+    leaving,
+    living,
+    refuse,
+    refused,
+    versions,
+)
 from harness.launch.site import Site, commit
 from harness.launch.stop_signals import KEPT, DriverShutdown
 from harness.tracking.attempt import reclaim
@@ -115,8 +125,8 @@ def sweep(
                 context = replace(context, online_knn=True)
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSED_SILENCE_S, checkpoint_seconds=0.0)
-            hanging = HangingRuns(site.runs, say)
-            _tune(scheduler, [Noting(attempts, scheduler.trial_started), hanging], context, scratch)
+            noting = Noting(attempts, scheduler.trial_started, partial(refuse, stop))
+            _tune(scheduler, [noting, HangingRuns(site.runs, say)], context, scratch)
         ended = time.monotonic()
         shutdown.check()
     if not scheduler.complete:

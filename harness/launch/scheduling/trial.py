@@ -18,9 +18,9 @@ from ray.train.v2.api.exceptions import TrainingFailedError
 
 from harness.launch.context import RunContext
 from harness.launch.execution.run import execute
-from harness.launch.ray_cluster import SAME_VERSIONS, differences, own_node, refuse, suitable, versions
+from harness.launch.ray_cluster import SAME_VERSIONS, differences, own_node, suitable, versions
 from harness.launch.scheduling.capacity import Demand
-from harness.launch.scheduling.retries import LostError, UnplacedError, is_loss, loss_among
+from harness.launch.scheduling.retries import LostError, UnplacedError, UnsuitableError, is_loss, loss_among
 from harness.launch.scheduling.scheduler import ELSEWHERE, STOPPED
 from harness.tracking.attempt import BusyError, fail
 from harness.tracking.record import Runs
@@ -48,8 +48,14 @@ def _on_this_node(context: RunContext) -> RunContext:
     if context.stop and os.path.exists(f"{context.stop}-{node}"):
         raise UnplacedError("its node will soon be shut down")
     if differing := differences(versions(), context.versions):
-        refuse(context.stop, node)
-        raise UnplacedError(f"node {socket.gethostname()} has {differing}; {SAME_VERSIONS}")
+        raise UnsuitableError(f"node {socket.gethostname()} has {differing}; {SAME_VERSIONS}", node)
+    # the folder of the stop file is in HARNESS_HOME, and only this sweep has made it
+    for folder in (Path(context.stop).parent, Path(context.data)) if context.stop else ():
+        try:
+            folder.stat()
+        except FileNotFoundError:  # other errors of shared storage usually pass
+            remedy = "mount HARNESS_HOME and HARNESS_DATA at the same paths on all nodes"
+            raise UnsuitableError(f"node {socket.gethostname()} has no folder {folder}; {remedy}", node) from None
     return replace(context, node=node)
 
 

@@ -21,11 +21,20 @@ from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record, Runs
 
 pytest.importorskip("ray.tune")
+from ray import cloudpickle
 from ray.exceptions import ActorDiedError, NodeDiedError, RayActorError, RayTaskError
 from ray.train.v2._internal.exceptions import WorkerHealthCheckFailedError
 
 from harness.launch.scheduling import retries
-from harness.launch.scheduling.retries import Attempts, LostError, Noting, UnplacedError, is_loss, loss_among
+from harness.launch.scheduling.retries import (
+    Attempts,
+    LostError,
+    Noting,
+    UnplacedError,
+    UnsuitableError,
+    is_loss,
+    loss_among,
+)
 
 GLOO = RuntimeError("[/pytorch/third_party/gloo/gloo/transport/tcp/pair.cc:547] Connection closed by peer [::1]:1")
 DEAD = WorkerHealthCheckFailedError("a worker is gone", ActorDiedError())
@@ -184,8 +193,21 @@ def test_errors_of_tune_s_trials_are_recorded(runs: Runs, begun: str, tmp_path: 
         config={"key": begun}, pickled_error_file=str(error) if kept else None, error_file=str(words)
     )
     tried = Attempts(runs)
-    Noting(tried, pytest.fail).on_trial_error(0, [trial], trial)
+    Noting(tried, pytest.fail, pytest.fail).on_trial_error(0, [trial], trial)
     what = "its process died" if kept else "the runtime environment could not be made"
     assert tried.failure_reason(begun).startswith(what)
     line = json.loads((runs.base(begun) / "attempts.jsonl").read_text())
     assert line["fault"] == "node or worker"
+
+
+def test_an_unsuitable_node_is_refused(runs: Runs, begun: str, tmp_path: Path) -> None:
+    """Check that the sweep learns of such a node from the error alone, and that the run loses none of its retries."""
+    error, refused, said = tmp_path / "error.pkl", list[str](), list[str]()
+    error.write_bytes(cloudpickle.dumps(raised(UnsuitableError("node b has no folder /data", "b1"))))
+    trial: Any = SimpleNamespace(config={"key": begun}, pickled_error_file=str(error))
+    tried = Attempts(runs, say=said.append)
+    for _ in range(20):
+        Noting(tried, pytest.fail, refused.append).on_trial_error(0, [trial], trial)
+    assert set(refused) == {"b1"}
+    assert not tried.spent(begun)
+    assert ["node b has no folder /data" in line for line in said] == [True]

@@ -19,10 +19,10 @@ from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, Wo
 from harness.config.specs.pretraining import Pretrain
 from harness.kinds.linear import Linear
 from harness.launch.context import RunContext
-from harness.launch.ray_cluster import refused, versions
+from harness.launch.ray_cluster import refuse, versions
 from harness.launch.scheduling import trial
 from harness.launch.scheduling.capacity import Demand
-from harness.launch.scheduling.retries import LostError, UnplacedError
+from harness.launch.scheduling.retries import LostError, UnplacedError, UnsuitableError
 from harness.launch.scheduling.scheduler import ELSEWHERE, STOPPED, reserved
 from harness.tracking.attempt import BusyError, TakenOverError
 from harness.tracking.record import Record, Runs
@@ -164,14 +164,20 @@ def test_how_errors_of_ranks_are_interpreted(
 
 
 def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Check that no run starts on a node that will be shut down or that has other package versions."""
+    """Check that no run starts on a node that will be shut down, has other versions, or lacks the shared folders."""
     monkeypatch.setattr(trial, "own_node", lambda: "a1")
     monkeypatch.setattr(trial, "execute", lambda *_: pytest.fail("the run started"))
-    place = RunContext(runs="r", data="d", commit="c", stop=str(tmp_path / "stop"), versions=versions())
-    old = replace(place, versions={**versions(), "torch": "0.0.1"})
-    with pytest.raises(UnplacedError, match=r"has torch .* instead of 0\.0\.1; install the same"):
-        trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), old, "scratch")
-    assert refused(place.stop) == {"a1"}
+    place = RunContext(runs="r", data=".", commit="c", stop=str(tmp_path / "stop"), versions=versions())
+    unsuitable = {
+        r"has torch .* instead of 0\.0\.1; install the same": replace(place, versions={"torch": "0.0.1"}),
+        "has no folder /no/data; mount": replace(place, data="/no/data"),
+        "has no folder /no/home; mount": replace(place, stop="/no/home/stop"),
+    }
+    for problem, there in unsuitable.items():
+        with pytest.raises(UnsuitableError, match=problem) as caught:
+            trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), there, "scratch")
+        assert caught.value.node == "a1"
+    refuse(place.stop, "a1")
     assert reserved(config(CORES), place.stop) != reserved(config(CORES)), "Ray must be told to avoid the node"
     (tmp_path / "stop-a1").touch()
     with pytest.raises(UnplacedError, match="will soon be shut down"):
