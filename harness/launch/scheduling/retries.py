@@ -35,10 +35,12 @@ GLOO = "gloo/transport/"  # text by which gloo's errors about broken connections
 WHERE = re.compile(r"\bip=([^,)\s]+)")  # finds the address of a node in Ray's message about an error in another process
 
 LOOK_SECONDS = 60.0
+# Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.
+RUNS_PER_LOOK = 120
 # The live view reports a run after `patience_s` seconds without an update. After HANGING times as many seconds, the
 # process of the run is ended.
 HANGING = 4
-FROZEN_LOOKS = 15  # a process is ended if it does not renew its lease during this many looks
+FROZEN_SECONDS = 900.0  # a process is ended if it does not renew its lease for this long
 
 
 class LostError(RuntimeError):
@@ -253,36 +255,37 @@ class HangingRuns(Callback):
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
-        self._looked = -math.inf
+        self._looked, self._every_s = -math.inf, LOOK_SECONDS
         # for each attempt: its number of updates, and for how many seconds this number has not changed
         self._seen: dict[Path, tuple[int, float]] = {}
-        # for each attempt: the last renewal of its lease, and for how many looks there was no other
-        self._beats: dict[Path, tuple[int | None, int]] = {}
+        # for each attempt: the last renewal of its lease, and for how many seconds there was no other
+        self._beats: dict[Path, tuple[int | None, float]] = {}
 
     def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
-        """Look at all runs that Ray Tune is executing, once in LOOK_SECONDS."""
-        if self._clock() - self._looked < LOOK_SECONDS:
+        """Look at all runs that Ray Tune is executing, unless the last look was too recent."""
+        if self._clock() - self._looked < self._every_s:
             return
         self._looked = self._clock()
         before, self._seen = self._seen, {}
         beats, self._beats = self._beats, {}
-        for trial in trials:
-            if trial.status == "RUNNING":
-                with suppress(OSError):  # shared storage fails now and then
-                    folder = self._runs.folder(trial.config["key"])
-                    owner = read_owner(folder)
-                    if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
-                        self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
-                        self._kill(owner)
+        running = [trial.config["key"] for trial in trials if trial.status == "RUNNING"]
+        for key in running:
+            with suppress(OSError):  # shared storage fails now and then
+                folder = self._runs.folder(key)
+                owner = read_owner(folder)
+                if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
+                    self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
+                    self._kill(owner)
+        self._every_s = LOOK_SECONDS * max(1.0, len(running) / RUNS_PER_LOOK)
 
-    def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, int]]) -> str | None:
-        """Describe the problem if the lease was not renewed for FROZEN_LOOKS looks."""
+    def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
+        """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
         beat = last_beat(folder)
-        last, looks = before.get(folder, (None, 0))
-        looks = looks + 1 if beat == last else 0
-        if looks >= FROZEN_LOOKS:
-            return f"no sign of life for {duration(looks * LOOK_SECONDS)}"
-        self._beats[folder] = beat, looks
+        last, silent_s = before.get(folder, (None, 0.0))
+        silent_s = silent_s + self._every_s if beat == last else 0.0
+        if silent_s >= FROZEN_SECONDS:
+            return f"no sign of life for {duration(silent_s)}"
+        self._beats[folder] = beat, silent_s
         return None
 
     def _stuck(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
@@ -291,7 +294,7 @@ class HangingRuns(Callback):
         if seen is None or seen.done == seen.total or seen.updates_per_s <= 0:
             return None
         done, still_s = before.get(folder, (seen.done, -math.inf))
-        still_s = still_s + LOOK_SECONDS if done == seen.done else 0.0
+        still_s = still_s + self._every_s if done == seen.done else 0.0
         if still_s > HANGING * patience_s(seen):
             return f"no update for {duration(still_s)}"
         self._seen[folder] = seen.done, still_s

@@ -21,6 +21,7 @@ from harness.tracking.record import Runs
 
 pytest.importorskip("ray.tune")
 from harness.launch.ray_cluster import joined, kill_process
+from harness.launch.scheduling import retries
 from harness.launch.scheduling.retries import LOOK_SECONDS, HangingRuns
 
 
@@ -87,6 +88,18 @@ def test_a_process_that_does_not_renew_its_lease_is_ended(
     assert look(15) == []
     assert look(1) == [Owner.this_process()]
     assert "no sign of life for 15" in said[0]
+
+
+@pytest.mark.parametrize("running", [120, 512, 4000])
+def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.MonkeyPatch, running: int) -> None:
+    """Check that shared storage is asked about two runs a second on average, however large the cluster is."""
+    now, read = [0.0], list[object]()
+    monkeypatch.setattr(retries, "read_owner", read.append)
+    hanging = HangingRuns(runs, pytest.fail, pytest.fail, lambda: now[0])
+    trials = [SimpleNamespace(status="RUNNING", config={"key": "run"})] * running
+    for now[0] in range(4000):
+        hanging.on_step_begin(0, trials)
+    assert len(read) == pytest.approx(2 * 4000, abs=running / 2)
 
 
 @pytest.mark.ray
