@@ -26,7 +26,7 @@ LOOK_UPS = 200  # the number of runs that are looked up; three tables have about
 def written(name: str, uri: str, postgres: Postgres, folder: Path, chosen: argparse.Namespace) -> bool:
     """Let many processes write metrics; print the timings, and return whether every value was stored exactly once."""
     runs = Runs(folder / "runs")
-    told = write_all(uri, runs.path, chosen.writers, chosen.seconds)
+    told = write_all(uri, runs.path, chosen.writers, lambda _: time.sleep(chosen.seconds))
     found = difference(runs, postgres.uri)
     puts = sorted(seconds for one in told for seconds in one.puts)
     keys = runs.keys()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import Future
 from pathlib import Path
@@ -55,7 +54,7 @@ def test_a_check_that_raises_an_error_is_a_failure() -> None:
         Check("broken", broken, "tell its authors"),
         Check("wrong", wrong, "mend it"),
         Check("halfway", halfway, "look there"),
-        Check("late", lambda: run_in_thread(lambda: time.sleep(5)).result(0.01) or ok("late", ""), "wait"),
+        Check("late", lambda: run_in_thread(threading.Event().wait).result(0.01) or ok("late", ""), "wait"),
         Check("many", lambda: [ok("many", "one"), ok("many", "two")], ""),
     ]
     assert list(examine(checks)) == [

@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing import get_context
 from multiprocessing.connection import wait
+from multiprocessing.synchronize import Event
 from pathlib import Path
 from queue import Empty
 from typing import Any
@@ -47,6 +48,14 @@ class Told:
     refused: int
 
 
+@dataclass(frozen=True)
+class Counts:
+    """Two arrays that all processes share: for each writer, how often the store answered, and how often it did not."""
+
+    answered: Any
+    refused: Any
+
+
 class Timed(MlflowStore):
     """An MLflow store that records how long each call of `put` takes."""
 
@@ -64,13 +73,12 @@ class Timed(MlflowStore):
 class Writer:
     """One of the processes that write to the store."""
 
-    def __init__(self, uri: str, folder: Path, number: int, refused: Any) -> None:
-        """Open the store; the shared array `refused` counts how often each writer could not reach the store."""
+    def __init__(self, uri: str, folder: Path, number: int, counts: Counts) -> None:
         self._runs, self._store = Runs(folder), Timed(uri)
-        self._number, self._refused = number, refused
+        self._number, self._counts = number, counts
         self._made = 0
 
-    def train(self, ends: float) -> None:
+    def train(self, over: Event) -> None:
         """Simulate one run: write its record and its metrics, and send them to the store repeatedly."""
         key = f"{self._number:04x}{self._made:012x}"
         record = Record(
@@ -94,7 +102,7 @@ class Writer:
                 step -= POINTS // 2
                 spool.drop_after(step)
             self.send([key, self._latest_of_the_other()])
-            if time.monotonic() > ends:
+            if over.is_set():
                 break
         self._runs.write(record.ended("done", time.time(), results={"top1": step / 7}, cost={"wall_s": 1.5}))
 
@@ -102,16 +110,17 @@ class Writer:
         try:
             sync(self._runs, self._store, keys)
         except StoreError:
-            self._refused[self._number] += 1
+            self._counts.refused[self._number] += 1
             time.sleep(0.2)
             return False
+        self._counts.answered[self._number] += 1
         return True
 
     def send_the_rest(self) -> Told:
         ends = time.monotonic() + END_SECONDS
         while not self.send(self._keys(self._number)):
             assert time.monotonic() < ends, "the store has not come back in time"
-        return Told(tuple(self._store.puts), self._refused[self._number])
+        return Told(tuple(self._store.puts), self._counts.refused[self._number])
 
     def _latest_of_the_other(self) -> str:
         return max(self._keys(self._number ^ 1), default="none")
@@ -120,16 +129,12 @@ class Writer:
         return [path.parent.name for path in self._runs.path.glob(f"{number:04x}*/record.json")]
 
 
-Refused = Callable[[], list[int]]  # returns how often each writer could not reach the store
-
-
-def _write(uri: str, folder: Path, number: int, seconds: float, begin: Any, told: Any, refused: Any) -> None:
+def _write(uri: str, folder: Path, number: int, begin: Any, over: Event, told: Any, counts: Counts) -> None:
     tempfile.tempdir = tempfile.mkdtemp(dir=folder.parent)  # MLflow puts its lock files into this folder
-    writer = Writer(uri, folder, number, refused)
+    writer = Writer(uri, folder, number, counts)
     begin.wait(START_SECONDS)
-    ends = time.monotonic() + seconds
-    while time.monotonic() < ends:
-        writer.train(ends)
+    while not over.is_set():
+        writer.train(over)
     told.put(writer.send_the_rest())
 
 
@@ -150,19 +155,19 @@ def _start_writers(writers: int, uri: str, folder: Path, *shared: Any) -> None:
     sys.exit(int(failed))
 
 
-def write_all(
-    uri: str, folder: Path, writers: int, seconds: float, meanwhile: Callable[[Refused], None] = lambda _: None
-) -> list[Told]:
-    """Let the writers report to the store at `uri`, and return when all data has arrived."""
+def write_all(uri: str, folder: Path, writers: int, meanwhile: Callable[[Counts], None]) -> list[Told]:
+    """Let the writers report to the store at `uri` until `meanwhile` returns; return when all data has arrived."""
     folder.mkdir(parents=True, exist_ok=True)
     context = get_context("spawn")
-    begin, told, refused = context.Barrier(writers + 1), context.Queue(), context.Array("i", writers)
-    starter = context.Process(target=_start_writers, args=(writers, uri, folder, seconds, begin, told, refused))
+    begin, over, told = context.Barrier(writers + 1), context.Event(), context.Queue()
+    counts = Counts(context.Array("i", writers), context.Array("i", writers))
+    starter = context.Process(target=_start_writers, args=(writers, uri, folder, begin, over, told, counts))
     starter.start()
     try:
         begin.wait(START_SECONDS)
-        meanwhile(lambda: list(refused))
-        ends = time.monotonic() + seconds + END_SECONDS + 60
+        meanwhile(counts)
+        over.set()
+        ends = time.monotonic() + END_SECONDS + 60
         said: list[Told] = []
         while len(said) < writers:
             assert time.monotonic() < ends, "a writer has not ended in time"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,12 +21,12 @@ from harness.tracking.sync import sync
 from tests.support.mlflow_points import difference
 from tests.support.mlflow_server import Server
 from tests.support.postgres import WITHOUT, Postgres, find_postgres
-from tests.support.store_writers import Refused, write_all
+from tests.support.store_writers import Counts, write_all
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=WITHOUT)]
 KEY = "a" * 16
 WRITERS = 4  # number of processes; the two processes of each pair send the same runs
-SECONDS = 6.0
+SENT = 3  # how often each writer sends its runs before and after each failure
 
 
 @pytest.fixture(scope="module")
@@ -42,25 +43,28 @@ def empty() -> Iterator[Postgres]:
         yield postgres
 
 
-def _again(one: Postgres | Server, refused: Refused) -> None:
-    """Kill the database or server, and restart it once every writer has failed to reach it."""
-    before = refused()
-    one.kill()
-    while any(now == then for now, then in zip(refused(), before, strict=True)):
+def _wait_for(counts: Any, more: int) -> None:
+    """Wait until the count of every writer has grown by `more`."""
+    before = list(counts)
+    while any(now < then + more for now, then in zip(counts, before, strict=True)):
         time.sleep(0.05)
-    one.start()
+
+
+def _kill_in_turn(services: list[Postgres | Server], counts: Counts) -> None:
+    """Kill each service while all writers are at work, and restart it once every writer has failed to reach it."""
+    _wait_for(counts.answered, SENT)
+    for service in services:
+        service.kill()
+        _wait_for(counts.refused, 1)
+        service.start()
+        _wait_for(counts.answered, SENT)
 
 
 @pytest.mark.timeout(600)
 def test_the_database_is_killed_while_processes_write(postgres: Postgres, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if the database is killed while several processes write."""
     runs = Runs(tmp_path / "runs")
-
-    def meanwhile(refused: Refused) -> None:
-        time.sleep(SECONDS / 2)
-        _again(postgres, refused)
-
-    told = write_all(postgres.uri, runs.path, WRITERS, SECONDS, meanwhile)
+    told = write_all(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
     found = difference(runs, postgres.uri)
     assert found.points > 1000
     assert len(runs.keys()) >= WRITERS
@@ -73,13 +77,7 @@ def test_database_and_server_are_killed_while_processes_write(empty: Postgres, t
     """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""
     runs = Runs(tmp_path / "runs")
     with Server(tmp_path, empty.uri) as server:
-
-        def meanwhile(refused: Refused) -> None:
-            time.sleep(SECONDS / 3)
-            _again(empty, refused)
-            _again(server, refused)
-
-        told = write_all(server.uri, runs.path, WRITERS, SECONDS, meanwhile)
+        told = write_all(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
         found = difference(runs, empty.uri)
     assert found.points > 1000
     assert (found.lost, found.doubled) == ({}, {})
