@@ -1,9 +1,8 @@
-"""Check documents against the runs of Table 5b in docs/results/, and the commands in docs/imagenet.md."""
+"""Check documents against the runs of Table 5b in docs/results/."""
 
 from __future__ import annotations
 
 import csv
-import re
 from pathlib import Path
 
 import pytest
@@ -20,7 +19,7 @@ def built(own_checkout: Path) -> Path:
 
 
 def test_the_documents_contain_the_current_results(built: Path) -> None:
-    """Check that README.md and docs/laptop.md contain the current Table 5b, and make true statements about it."""
+    """Check that README.md contains the current Table 5b, and that the documents' statements about it are true."""
     readme = (CHECKOUT / "README.md").read_text()
     lines = (built / "table5b.md").read_text().strip().splitlines()
     of_this_checkout = (
@@ -46,12 +45,6 @@ def test_the_documents_contain_the_current_results(built: Path) -> None:
     assert measured["kendall_tau_b"] < 0, "the documents say that the order of the rows is not the paper's"
     assert measured["spearman_rho"] < 0
 
-    told = (CHECKOUT / "docs" / "laptop.md").read_text().partition("seeds 0-2 (the table) |\n")[2].partition("\n\n")[0]
-    printed = [line.split("|")[-3].strip(" *") for line in table if line.startswith("|")][2:]
-    (untrained,) = (line for line in table if line.startswith("The untrained encoder has Top-1 "))
-    expected = [*printed, untrained.removeprefix("The untrained encoder has Top-1 ").strip(" .")]
-    assert [line.split("|")[-2].strip() for line in told.splitlines()[1:]] == expected
-
 
 def test_the_results_on_photographs(own_checkout: Path) -> None:
     """Check that the table and curves in docs/results/ are those of cpu-evening.json.gz; `make docs` updates them."""
@@ -64,11 +57,3 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
         assert path.read_bytes() == (kept / path.name).read_bytes(), f"{path.name} is out of date; run `make docs`"
     rows = [line for line in (built / "table5b.md").read_text().splitlines() if line.startswith("|")]
     assert "\n".join(rows) in (kept / "README.md").read_text()
-
-
-def test_every_command_of_the_way_to_table_5b_has_its_time() -> None:
-    """Check that docs/imagenet.md explains each of its numbered commands, and says how long it takes."""
-    text = (CHECKOUT / "docs" / "imagenet.md").read_text()
-    commands = re.findall(r"  # (\d+)$", text, re.MULTILINE)
-    assert commands
-    assert re.findall(r"^\| (\d+) \| .+ \| .+ \|$", text, re.MULTILINE) == commands

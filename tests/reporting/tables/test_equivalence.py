@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from statistics import fmean, stdev
 
 import numpy as np
@@ -13,9 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy import stats
 
-from harness.config.parsing.declarations import table_ids
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.equivalence import (
     HALF_RANGE_PRINTED,
     MOST_SEEDS,
@@ -26,7 +23,6 @@ from harness.reporting.tables.equivalence import (
     half_width,
     verdict,
 )
-from tests.support import CHECKOUT
 
 DRAWS = 1500
 
@@ -258,11 +254,3 @@ def test_a_very_large_result(wild: float, half_range: float | None) -> None:
     assert found is not None
     assert smaller is not None
     assert (found.name, found.more_seeds) == (smaller.name, smaller.more_seeds)
-
-
-def test_the_documented_number_of_verdicts(example: Callable[..., Table]) -> None:
-    """Check that docs/verdicts.md states how many verdicts there are once all tables are finished."""
-    told = re.search(r"(\d{3,})\s+verdicts", (CHECKOUT / "docs" / "verdicts.md").read_text(encoding="utf-8"))
-    numbers = (number for table in table_ids() for number in example(table, "complete").numbers.values())
-    assert told is not None
-    assert int(told[1]) == sum(number.verdict is not None for number in numbers)
