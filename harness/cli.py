@@ -181,7 +181,7 @@ def _add_search(search: argparse.ArgumentParser) -> None:
 
 
 def _add_evaluate(evaluate: argparse.ArgumentParser) -> None:
-    evaluate.add_argument("encoders", nargs="+", metavar="ENCODER", help="the name given to `harness import --as`")
+    evaluate.add_argument("encoders", nargs="+", metavar="ENCODER", help="a file, or a name from `harness import --as`")
     settings = {"--grid": "values to try for a setting of the evaluation, such as evaluate.epochs=20,80"}
     _add_settings(evaluate, settings)
     _add_common(evaluate)

@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from harness.commands.maintenance import import_encoder
 from harness.commands.plan import PlanOptions, price
 from harness.commands.plan import plan as show_plan
 from harness.commands.run import run
@@ -78,10 +79,24 @@ def sweep(**arguments: Any) -> int:
 
 
 def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
-    """Evaluate imported encoders in the same way, and write a table with their test results."""
+    """Evaluate encoders in the same way, and write a table with their test results.
+
+    Each of `encoders` is the name of an imported encoder, or a file, which is imported under the stem of its name.
+    """
     options = SweepOptions(what=None, test="all", **arguments)
-    told = {**options.declaration(), "encoders": [*dict.fromkeys(encoders)]}
+    # without values of the user, the evaluation is the paper's, and the table says what the profile has changed
+    options = replace(options, paper_scale=not (options.grid or options.set or options.data))
+    told = {**options.declaration(), "encoders": [*dict.fromkeys(map(_imported, encoders))]}
     return execute(declare(*composed(told, options.name), options.profile), options, run_sweep)
+
+
+def _imported(encoder: str) -> str:
+    """Return the name of an encoder, after importing it if it is given as a file."""
+    file = Path(encoder)
+    if encoder in names_of("imported") or not file.is_file():
+        return encoder
+    import_encoder(file, file.stem)
+    return file.stem
 
 
 def execute(name: str, options: SweepOptions, finish: Callable[[str, str], int]) -> int:

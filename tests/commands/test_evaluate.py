@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
 from harness.cli import main
+from harness.commands import maintenance
 from harness.config.expansion.expand import expand
+from harness.config.parsing.sweeps import sweep_folder
 from harness.config.specs.pretraining import Imported
+from harness.launch.context import RunContext
+from harness.launch.execution.run import execute
 from harness.launch.site import read_site
-from harness.tracking.record import Record
+from harness.tracking.record import Record, write_spec
 from tests.support import GOLDEN_FOLDER
 
 
@@ -38,6 +44,39 @@ def test_imported_encoders_are_compared(
     said = capfd.readouterr().out
     assert "imported encoders, linear_imagenet on digits" in said
     assert [f"5{score}.0" in said for score in range(4)] == [True] * 4
+
+
+def test_released_encoders_stand_beside_their_published_results(
+    own_checkout: Path, data: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check the way from a file with the name and format of DeepMind's ResNet-50 to its row beside the paper's 74.3.
+
+    Another file, or other settings of the evaluation, must not be compared with the paper's number.
+    """
+    monkeypatch.setattr(maintenance, "run_limited", lambda work, *arguments, **_: work(*arguments))  # saves seconds
+    names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
+    files = [
+        str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))
+        for name, size in names.items()
+    ]
+    assert main(["evaluate", *files, "--name", "released", "--plan"]) == 0
+    runs, member = read_site().runs, expand("released", "laptop").members[0]
+    context = RunContext(runs=str(runs.path), data=str(data), commit="test")
+    ours = execute(write_spec(runs, member.evaluation), context).results["linear_imagenet.top1"]
+    capfd.readouterr()
+    assert main(["report", "released"]) == 0
+    said = capfd.readouterr().out
+    assert "Top-1, paper" in said
+    assert "do not expect the paper's numbers" in said
+    rows = pd.read_csv(sweep_folder("released") / "laptop" / "released.csv").set_index(["metric", "cell"])
+    tested = rows.loc["linear_imagenet.top1"]
+    assert tested["paper"].dropna().to_dict() == {"pretrain_res50x1": 74.3}
+    assert tested["ours"]["pretrain_res50x1"] == pytest.approx(ours)
+
+    for number, changed in enumerate((["--set", "evaluate.epochs=3"], ["--evaluate", "knn_imagenet"])):
+        assert main(["evaluate", "pretrain_res50x1", *changed, "--name", f"changed{number}", "--plan"]) == 0
+        assert main(["report", f"changed{number}"]) == 0
+        assert "74.3" not in capfd.readouterr().out
 
 
 def test_mistakes(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:

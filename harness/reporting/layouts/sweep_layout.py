@@ -7,8 +7,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from harness.config.expansion.expand import UNTRAINED
+from harness.config.expansion.expand import UNTRAINED, declared_cells
 from harness.config.expansion.members import Expansion, Member, training
+from harness.config.parsing.declarations import named_file, read_table
 from harness.config.parsing.search_space import Search
 from harness.config.parsing.sweeps import SweepFile, as_table, is_method, method_title, varied
 from harness.config.parsing.yaml_document import Document
@@ -16,11 +17,13 @@ from harness.config.specs.datasets import DATASETS
 from harness.config.specs.kinds import held_out_name
 from harness.config.specs.metrics import METRICS
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import LabelValue, Layout, Row
+from harness.reporting.layouts.table_layout import LabelValue, Layout, PaperNumber, Row, read_layout
 
 METHOD = "method"  # the column that names recipes and own methods
 ENCODER = "encoder"  # the column that names imported encoders
 TRIAL, STOPPED = "trial", "stopped"  # the columns that only the table of a search has
+# the files of the encoders that BYOL's authors have released, with the table and cell of their published results
+RELEASED = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res200x2.pkl": ("1b", "byol_200x2")}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,20 +107,36 @@ def sweep_layout(sweep: SweepFile, document: Document, expansion: Expansion) -> 
     if sweep.search:
         titles = {TRIAL: "Trial", **titles, STOPPED: "Stopped at update"}
     shown = (held_out,) if sweep.search else (held_out, tested)
+    paper, source = _published(sweep, tested)
     return SweepLayout(
         table=expansion.table,
         caption=_caption(sweep, own),
         metrics=tuple(metric for metric in shown if metric in METRICS),
         columns=titles,
         rows=tuple(rows),
-        paper={},
-        source="",
+        paper=paper,
+        source=source,
         axes=axes or ((METHOD,) if beside else ()),
         beside=beside if axes else (),
         held_out=held_out if held_out in METRICS else "",
         tested=None if sweep.test == "all" else (),
         search=sweep.search,
     )
+
+
+def _published(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[str, PaperNumber]], str]:
+    """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
+    if sweep.values != "paper" or sweep.data or sweep.set or varied(sweep):
+        return {}, ""
+    paper, sources = {}, []
+    for encoder in sweep.encoders:
+        file = named_file("imported", encoder).data.get("source", {}).get("file")
+        if file in RELEASED and read_table(RELEASED[file][0])[0].evaluate == sweep.evaluate:
+            table, cell = RELEASED[file]
+            layout = read_layout(table, declared_cells(table))
+            paper[encoder] = {metric: layout.paper[cell][metric]}
+            sources.append(layout.source)
+    return paper, "; ".join(dict.fromkeys(sources))
 
 
 def _caption(sweep: SweepFile, members: list[Member]) -> str:

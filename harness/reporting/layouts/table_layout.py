@@ -95,8 +95,13 @@ class Layout:
     settings: dict[str, str] = field(default_factory=dict)
     bold: Bold = Bold()
     quoted: tuple[str, ...] = ()
-    # whether our numbers stand beside the paper's
+    # whether this is a table of the papers, and not the table of a sweep
     has_paper: ClassVar[bool] = True
+
+    @property
+    def shows_paper(self) -> bool:
+        """Return whether our numbers stand beside the paper's, as they also do for released encoders."""
+        return self.has_paper or bool(self.paper)
 
     @property
     def name(self) -> str:

@@ -30,7 +30,7 @@ MOST_NAMED = 4  # the largest number of names in a list; all further names are o
 
 def footer(table: Table) -> list[str]:
     return [
-        f"Profile {table.profile}." + f" Paper: {table.layout.source}." * table.layout.has_paper,
+        f"Profile {table.profile}." + f" Paper: {table.layout.source}." * table.layout.shows_paper,
         *_of_sweep(table),
         *([table.origin] if table.origin else []),
         *_changed(table),
@@ -77,7 +77,7 @@ def _kinds(table: Table) -> Iterator[str]:
     if table.layout.table == COUNTED:
         twins = "small generated stand-ins in each dataset's original layout"
         yield f"Our numbers count {twins if table.stand_in else 'the datasets prepared here'}."
-    elif table.stand_in and table.layout.has_paper:
+    elif table.stand_in and table.layout.shows_paper:
         yield "Our numbers come from small runs on stand-in data; do not expect the paper's numbers or their order."
     if table.layout.table == CONFIGURED:
         yield "Our values are those of BYOL's pretraining at this profile."

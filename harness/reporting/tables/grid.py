@@ -141,7 +141,7 @@ def grid(table: Table) -> Grid:
 
 def heading(table: Table, leaf: Leaf, side: Side) -> tuple[str, ...]:
     """Return the headings of a column from top to bottom; the last one says whose numbers the column shows."""
-    return (*leaf.headings, side) if table.layout.has_paper else leaf.headings
+    return (*leaf.headings, side) if table.layout.shows_paper else leaf.headings
 
 
 def rows_of(table: Table) -> list[Row]:
@@ -154,7 +154,7 @@ def sides(table: Table, leaf: Leaf) -> tuple[Side, ...]:
     found = [table.numbers[cell, leaf.metric] for cell in cells if (cell, leaf.metric) in table.numbers]
     if not found:
         return ()
-    if not table.layout.has_paper:
+    if not (table.layout.has_paper or any(number.paper for number in found)):
         return ("ours",)
     return ("paper",) if all(number.status == "quoted" for number in found) else ("ours", "paper")
 
