@@ -8,6 +8,10 @@ machine: h100
 extends: cifar10
 untrained: true
 tuned_on: []
+notes:
+  1a: >-
+    Published top-1 of BYOL on CIFAR-10 with this ResNet-18: 86.9 by nearest neighbours after 200 epochs (lightly); by a
+    linear classifier, 91.92 after 800 epochs (ADevillers/BYOL) and 92.58 after 1,000 (solo-learn).
 pretrain:
   data.image_size: {value: 32}
   model.encoder:

@@ -94,3 +94,13 @@ def test_cells_made_by_changed_code_are_named(
         for form in ("md", "tex"):
             written = (tmp_path / "tables" / "built" / folder / f"table5b.{form}").read_text()
             assert "Computed, at least in part, by code that has changed since then: BYOL." in written
+
+
+@pytest.mark.usefixtures("own_checkout")
+@pytest.mark.parametrize(
+    ("table", "profile", "shown"), [("1a", "gpu-day", True), ("1b", "gpu-day", False), ("1a", "cpu-evening", False)]
+)
+def test_the_note_of_a_profile(table: str, profile: str, shown: bool, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that published CIFAR-10 results stand below the baseline of `gpu-day`, and not at `cpu-evening`."""
+    assert main(["report", table, "--profile", profile]) == 0
+    assert ("92.58" in capsys.readouterr().out) == shown

@@ -136,8 +136,9 @@ def expanded(
         if untrained[0].evaluation.baseline:
             names, members = [*names, UNTRAINED], members + untrained
     declared = max(one.seeds or len(source.table.seeds) for one in cells)
-    own, tuned_on = isinstance(document, SweepDocument), source.profiles[0][0].tuned_on
-    return Expansion(table.table, profile, chosen, tuple(names), tuple(members), declared, own, tuned_on)
+    own, file = isinstance(document, SweepDocument), source.profiles[0][0]
+    note = file.notes.get(table.table, "")
+    return Expansion(table.table, profile, chosen, tuple(names), tuple(members), declared, own, file.tuned_on, note)
 
 
 def _untrained(table: TableFile, document: Document) -> _Declared:

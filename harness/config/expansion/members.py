@@ -95,6 +95,7 @@ class Expansion:
         seeds_declared: the largest number of seeds that any cell declares.
         own: whether this is a sweep of the user, and not a table of the papers.
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
+        note: what the profile says about this table; usually nothing.
         stopped: the keys of trainings that a search has stopped early, with their numbers of updates.
 
     """
@@ -107,6 +108,7 @@ class Expansion:
     seeds_declared: int
     own: bool = False
     tuned_on: tuple[str, ...] | None = None
+    note: str = ""
     stopped: Mapping[str, int] = field(default_factory=dict)
 
     @property

@@ -58,6 +58,7 @@ class ProfileFile:
         own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
         stand_ins: whether Table 10 counts the images of small generated datasets instead of the real ones.
         tuned_on: the tables by whose results the settings were chosen; None if they are those of the paper.
+        notes: for some tables, a sentence that is printed below the table at this profile only.
 
     """
 
@@ -69,6 +70,7 @@ class ProfileFile:
     untrained: bool = False  # whether to evaluate the untrained encoder too, for the footer of each table
     stand_ins: bool = False
     tuned_on: tuple[str, ...] | None = None
+    notes: dict[str, str] = field(default_factory=dict)
 
     def section(self, kind: str) -> dict[str, FieldMap]:
         """Return how the profile converts the settings of a kind of run, by dotted key."""

@@ -240,6 +240,8 @@ def build_table(
     profile = expansion.profile if expansion else profile
     facts = described(layout.table, profile, prepared)
     layout = layout.arranged(partial(_means, collected))
+    if expansion and expansion.note:
+        layout = replace(layout, notes=(expansion.note, *layout.notes))
     conditions: dict[str, tuple[object, ...]] = {}
     for member in members:
         conditions[member.cell] = (*conditions.get(member.cell, ()), member.condition)
