@@ -12,13 +12,9 @@ from harness.launch.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, read_spec, write_spec
 from tests.support.checkout import Checkout
+from tests.support.sweep_faults import COMMAND, ISOLATED
 
 pytestmark = [pytest.mark.long, pytest.mark.ray, pytest.mark.timeout(1200)]
-COMMAND = ("run", "table5b", "--seeds", "1")
-
-
-# the command that gives a program process ids of its own, as a container does
-ISOLATED = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 
 @pytest.mark.parametrize("isolation", [(), ISOLATED], ids=["alike", "one in a container"])

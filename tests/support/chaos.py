@@ -2,7 +2,8 @@
 
 With and without faults, the sweep executes the same six short runs of Table 5b. In the sweep with faults, a worker, the
 driver, the MLflow server and the PostgreSQL server that MLflow uses are killed. Further faults freeze a worker for a
-while, keep it from opening or writing files, change a bit of its last checkpoint, or change the time of day.
+while, keep it from opening or writing files, change a bit of its last checkpoint, or change the time of day. A second
+sweep of the same table runs beside it in another PID namespace, as in a container, and its workers suffer faults too.
 """
 
 from __future__ import annotations
@@ -72,11 +73,11 @@ class Chaos:
         told = f"{len(self._updates)} runs, {sum(self._updates.values())} updates"
         say(f"undisturbed: {told} in {time.monotonic() - began:.1f} s")
 
-    def suffer(self, seed: int, faults: Sequence[Fault]) -> None:
+    def suffer(self, seed: int, faults: Sequence[Fault], rival: bool = False) -> None:
         """Repeat the sweep with these faults; raise AssertionError if any result differs or a file is left over."""
         self._say(f"seed {seed}: {', '.join(map(str, faults))}")
         checkout, draw = self._checkout(f"seed-{seed}"), random.Random(seed)
-        with Disturbed(checkout, self._updates, self._say, self._data) as disturbed:
+        with Disturbed(checkout, self._updates, self._say, self._data, rival) as disturbed:
             for fault in faults:
                 disturbed.suffer(fault, draw)
             disturbed.end()
@@ -103,7 +104,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="harness-chaos-", ignore_cleanup_errors=True) as scratch:
         chaos = Chaos(chosen.keep or Path(scratch), _say)
         for seed in chosen.seed:
-            chaos.suffer(seed, drawn(seed))
+            chaos.suffer(seed, drawn(seed), rival=True)
     return 0
 
 

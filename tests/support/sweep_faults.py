@@ -13,6 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 from harness.core.file_io import write_whole
 from harness.tracking.record import Runs
@@ -22,6 +23,8 @@ from tests.support.postgres import Postgres
 from tests.support.sweep_outcome import last_step, processes
 
 COMMAND = ("run", "table5b", "--seeds", "1")
+# the command that gives a program process ids of its own, as a container does
+ISOLATED = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
 # timeout between two faults, and from the last fault to the end of the sweep; long enough for a busy machine
 STEP_SECONDS = 400.0
 # Python imports this module first in each process of the sweep; it adds the seconds in a file to the time of day
@@ -57,8 +60,14 @@ class Fault:
 class Disturbed:
     """Runs MLflow, PostgreSQL and the sweep inside a `with` block."""
 
-    def __init__(self, checkout: Checkout, updates: dict[str, int], say: Callable[[str], None], data: str) -> None:
-        """Prepare the servers; `updates` gives the number of updates of each run by key."""
+    def __init__(
+        self, checkout: Checkout, updates: dict[str, int], say: Callable[[str], None], data: str, rival: bool
+    ) -> None:
+        """Prepare the servers; `updates` gives the number of updates of each run by key.
+
+        With `rival`, a second sweep of the same table runs in another PID namespace; its workers suffer faults too.
+        """
+        self._isolations: list[tuple[str, ...]] = [(), ISOLATED] if rival else [()]
         self._checkout, self._updates, self._say = checkout, updates, say
         self._folder = checkout.home.parent
         self._postgres = Postgres()
@@ -80,11 +89,12 @@ class Disturbed:
             stack.enter_context(self._server)
             self._servers = stack.pop_all()
         self._began = time.monotonic()
-        self._driver = self._begin()
+        self._drivers = {isolation: self._begin(isolation) for isolation in self._isolations}
         return self
 
     def __exit__(self, *error: object) -> None:
-        self._driver.kill()
+        for driver in self._drivers.values():
+            driver.kill()
         self._pool.shutdown()
         self._servers.close()
 
@@ -106,17 +116,24 @@ class Disturbed:
 
     def end(self) -> None:
         """Wait for the end of the sweep, then send MLflow the results that it missed while a server was down."""
-        self._until(lambda: self._driver.poll() == 0)
-        self._tell("the sweep has ended well")
+        self._until(self._ended)
+        self._tell("both sweeps have ended well" if len(self._drivers) > 1 else "the sweep has ended well")
         for starting in self._starting.values():
             starting.result()
         sent = self._checkout.harness("sync", **self._variables)
         assert sent.returncode == 0, sent.stdout + sent.stderr
         self._tell(sent.stdout.strip())
 
-    def _begin(self) -> subprocess.Popen[str]:
+    def _begin(self, isolation: tuple[str, ...]) -> subprocess.Popen[str]:
+        command = self._checkout.command(*COMMAND, **self._variables)
         with (self._folder / "sweep.log").open("a") as log:
-            return subprocess.Popen(**self._checkout.command(*COMMAND, **self._variables), stdout=log, stderr=log)
+            return subprocess.Popen(**{**command, "args": [*isolation, *command["args"]]}, stdout=log, stderr=log)
+
+    def _ended(self) -> bool:
+        return all(driver.poll() == 0 for driver in self._drivers.values())
+
+    def _log(self) -> str:
+        return (self._folder / "sweep.log").read_text()[-4000:]
 
     def _tell(self, what: str) -> None:
         self._say(f"{time.monotonic() - self._began:6.1f} s: {what}")
@@ -129,15 +146,14 @@ class Disturbed:
         """Wait for an event, and restart a sweep that ended with a failed run, as a user would."""
         ends = time.monotonic() + STEP_SECONDS
         while not happens():
-            code = self._driver.poll()
-            if code is not None and not happens():
-                log = (self._folder / "sweep.log").read_text()[-4000:]
-                assert code != 0, f"the sweep is too short: it ended before all faults\n{log}"
-                self._failed += 1
-                assert self._failed <= FAILED, f"the sweep ended again with exit code {code}\n{log}"
-                self._tell(f"the sweep has ended with {code}; the same command again")
-                self._driver = self._begin()
-            assert time.monotonic() < ends, (self._folder / "sweep.log").read_text()[-4000:]
+            assert not self._ended() or happens(), f"the sweep is too short: it ended before all faults\n{self._log()}"
+            for isolation, driver in self._drivers.items():
+                if code := driver.poll():
+                    self._failed += 1
+                    assert self._failed <= FAILED, f"the sweep ended again with exit code {code}\n{self._log()}"
+                    self._tell(f"the sweep has ended with {code}; the same command again")
+                    self._drivers[isolation] = self._begin(isolation)
+            assert time.monotonic() < ends, self._log()
             time.sleep(0.05)
 
     def _worker(self, draw: random.Random) -> tuple[str, int]:
@@ -195,20 +211,23 @@ class Disturbed:
 
     def _owners(self) -> list[tuple[str, int]]:
         """Return the runs that are being executed, with their processes."""
-        ours, found = set(processes(self._checkout.home)), []
+        ours, found = dict[tuple[str, int], int](), []
+        for pid in processes(self._checkout.home):
+            with suppress(OSError):  # the process has ended
+                ours[_own_view(pid)] = pid
         for path in sorted(self._checkout.home.glob("runs/*/attempt-*/lease.json")):
             try:
-                pid = int(json.loads(path.read_text())["pid"])
+                owner = json.loads(path.read_text())
             except (FileNotFoundError, json.JSONDecodeError):
                 continue  # a process is just creating or deleting this file, because it begins or ends a run
-            if pid in ours:
+            if pid := ours.get((owner["space"].rpartition("-")[2], owner["pid"])):
                 found.append((path.parents[1].name, pid))
         return found
 
     def _kill_driver(self, _: Fault, __: random.Random) -> str:
-        self._driver.kill()
-        self._driver.wait(timeout=60)
-        self._driver = self._begin()
+        self._drivers[()].kill()
+        self._drivers[()].wait(timeout=60)
+        self._drivers[()] = self._begin(())
         return "SIGKILL to the driver; the same command again"
 
     def _kill_server(self, fault: Fault, _: random.Random) -> str:
@@ -224,3 +243,9 @@ class Disturbed:
         self._starting[fault.kind] = self._pool.submit(start)
         name = "the MLflow server" if fault.kind == "server" else "PostgreSQL"
         return f"SIGKILL to {name}, to be started again after {fault.down_s:.1f} s"
+
+
+def _own_view(pid: int) -> tuple[str, int]:
+    """Return the number of a process's PID namespace, and the id that the process has there."""
+    ids = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if line.startswith("NSpid:"))
+    return str(os.stat(f"/proc/{pid}/ns/pid").st_ino), int(ids.split()[-1])
