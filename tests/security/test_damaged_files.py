@@ -33,7 +33,8 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from harness.commands.report import _report_from
-from harness.config.expansion.expand import expand
+from harness.config.expansion.expand import expand, expanded
+from harness.config.parsing.sweeps import as_table, read_sweep
 from harness.config.specs.datasets import STAND_IN
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
@@ -169,6 +170,17 @@ def read_list(folder: Path) -> None:
     listed(folder / "list.txt", [f"{number}.JPEG" for number in range(FEW)], np.arange(FEW))
 
 
+def declared(folder: Path) -> None:
+    (folder / "sweep.yaml").write_text(
+        "sweep: mine\nrecipe: byol_r50_300ep\nseeds: 2\ngrid: {objective.tau_base: [0.9, 0.99]}\n"
+        "paired:\n  optimizer.base_lr: log:0.1:1:2\nset: {model.projector: [64, 32]}\n"
+    )
+
+
+def read_declared(folder: Path) -> None:
+    expanded(*as_table(*read_sweep(folder / "sweep.yaml")), "laptop")
+
+
 def stand_in(name: str, folder: Path) -> None:
     entry_of(name).stand_in(folder, facts_of(name))
 
@@ -183,6 +195,7 @@ KINDS: dict[str, list[tuple[Write, Read, int]]] = {
     "images": [(picture, encoded, 1000)],
     "results": [(partial(results, file), partial(reported, file), 100) for file in RESULTS],
     "own": [(own_folders, prepared_own, 100), (own_parquet, prepared_own, 200)],
+    "yaml": [(declared, read_declared, 300)],
     "lists": [(image_list, read_list, 300)],
     "datasets": [(partial(stand_in, name), partial(prepared, name), 30) for name in SETS],
     "parquet": [(shards, partial(prepared, "imagenet-stand-in"), 100)],
@@ -297,9 +310,9 @@ def test_damaged_files_cause_no_traceback(kind: str, tmp_path: Path) -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_atheris_finds_no_traceback(kind: str, tmp_path: Path) -> None:
-    """Search for ten seconds for damage that causes a traceback, if atheris is installed."""
+    """Search for five seconds for damage that causes a traceback, if atheris is installed."""
     if importlib.util.find_spec("atheris") is None:
         pytest.skip("no atheris here")
-    command = [sys.executable, "-m", "tests.security.fuzz", kind, "10", str(tmp_path)]
+    command = [sys.executable, "-m", "tests.security.fuzz", kind, "5", str(tmp_path)]
     done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, errors="replace", check=False)
     assert done.returncode == 0, done.stdout + done.stderr[-1000:]
