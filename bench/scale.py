@@ -12,6 +12,7 @@ import itertools
 import json
 import math
 import os
+import subprocess
 import sys
 import tempfile
 import threading
@@ -134,6 +135,36 @@ def first_in_their_process(records: Sequence[Record]) -> list[Record]:
     return list(first.values())
 
 
+def plain_tune_fill_s(places: int) -> float:
+    """Return how long Ray and Tune alone take until they execute `places` empty trials at once."""
+    from ray import tune  # noqa: PLC0415  # takes seconds to import
+
+    from harness.launch.ray_cluster import joined  # noqa: PLC0415  # takes seconds to import
+
+    def trial(config: dict[str, str]) -> None:
+        begun = Path(config["folder"])
+        (begun / str(os.getpid())).touch()
+        while len(os.listdir(begun)) < places:
+            time.sleep(1)
+
+    with tempfile.TemporaryDirectory() as begun, tempfile.TemporaryDirectory() as storage:
+        began_unix_s = time.time()
+        with joined(None):
+            tune.Tuner(
+                trial,
+                param_space={"folder": begun},
+                tune_config=tune.TuneConfig(num_samples=places),
+                run_config=tune.RunConfig(storage_path=storage, verbose=0),
+            ).fit()
+        return max(path.stat().st_mtime for path in Path(begun).iterdir()) - began_unix_s
+
+
+def training_imports_cpu_s() -> float:
+    """Return the CPU time for the imports of a real trial that the waiting trials leave out, above all torch."""
+    code = "import time, ray.tune; t = time.process_time(); import harness.launch.scheduling.trial; "
+    return float(subprocess.check_output([sys.executable, "-c", f"{code}print(time.process_time() - t)"]))
+
+
 def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
     """Execute a sweep, and then start it again with some more runs."""
     from harness.launch import ray_cluster  # noqa: PLC0415  # takes seconds to import
@@ -152,6 +183,7 @@ def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
             records = swept(site, runs)
         busy, again_unix_s = time.process_time() - busy, time.time()
         again = swept(site, runs + places)
+        plain_fill_s = plain_tune_fill_s(places)
     first = first_in_their_process(records)[:places]
     full_unix_s = first[-1].started_unix_s
     later = sum(record.started_unix_s > full_unix_s for record in records)
@@ -164,6 +196,8 @@ def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
         "runs_s": runs * seconds / places,
         "steady_share": (records[-1].started_unix_s - full_unix_s) / (later * seconds / places),
         "fill_s": full_unix_s - began_unix_s,
+        "plain_tune_fill_s": plain_fill_s,
+        "training_imports_cpu_s": training_imports_cpu_s(),
         "fill_cpu_s": sum(record.cost["cpu_s"] for record in first) / cores(),
         "driver_cpu_s_a_run": busy / runs,
         "restart_s": again[0].started_unix_s - again_unix_s,
@@ -194,6 +228,8 @@ def main() -> int:
     print(f"{chosen.runs} runs of {chosen.seconds:g} s on {chosen.places} places took {found['sweep_s']:.0f} s")
     # on a cluster, the nodes start these processes at the same time
     print(f"starting a process for each place kept {cores()} cores busy for {found['fill_cpu_s']:.0f} s")
+    print(f"Ray Tune without the harness takes {found['plain_tune_fill_s']:.1f} s until all places are taken")
+    print(f"a process that really trains needs {found['training_imports_cpu_s']:.1f} s more CPU time for its imports")
     missed = 0
     for told, value, limit in goals(found):
         missed += value > limit
