@@ -1,4 +1,4 @@
-"""Check that runs that cannot finish fail with their reasons and do not block the sweep."""
+"""Check that runs that cannot finish do not block a sweep, and that a sweep starts its trials quickly."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from harness.config.expansion.expand import expand
 from harness.config.expansion.members import Expansion
 from harness.launch.planning.plan import Plan, subject_of
 from harness.launch.site import Site
@@ -22,8 +23,11 @@ from harness.tracking.lease import read_owner
 from harness.tracking.record import Runs, last_attempt
 
 pytest.importorskip("ray.tune")
+from ray.tune.experiment import Trial
 from ray.tune.search import Searcher
 
+from bench.scale import waiting
+from harness.launch import ray_cluster
 from harness.launch.scheduling import retries
 from harness.launch.scheduling import sweep as sweep_module
 from harness.launch.scheduling.scheduler import Scheduler
@@ -162,3 +166,27 @@ def test_runs_that_always_fail(
     assert record.error == outcome.reasons[poison.key]
     assert began_unix_s <= float(str(died[0]["time_unix_s"])) <= time.time()
     assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_trials_start_together_and_reuse_processes(
+    tmp_path: Path, runs: Runs, planned: Callable[..., Plan], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that Tune starts several trials at once, and reuses processes although other runs have two workers."""
+    pending = list[int]()
+
+    def count(_self: object, iteration: int, trials: list[Trial], **_info: object) -> None:
+        pending.append(sum(trial.status == "PENDING" for trial in trials))
+
+    monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
+    monkeypatch.setattr(retries.HangingRuns, "on_step_begin", count)
+    monkeypatch.setattr(sweep_module, "_trial", waiting(0.0))
+    monkeypatch.setattr(ray_cluster, "cores", lambda: 4)
+    plan = planned(expand("5b", "laptop", seeds=4))
+    outcome = sweep(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
+    assert (outcome.failed, outcome.skipped) == ((), ())
+    assert max(pending) > 1
+    pids = [record.environment["pid"] for run in plan.runs if run.kind == "linear" and (record := runs.read(run.key))]
+    assert len(pids) == 36
+    assert len(set(pids)) < len(pids) / 2
