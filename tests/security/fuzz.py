@@ -30,9 +30,9 @@ def main(kind: str, seconds: int, root: Path) -> None:
         is_refused(*files[int.from_bytes(data[:2]) % len(files)], data[2:])
 
     limit_data(2 * ROOM)
-    atheris.Setup(
-        ["fuzz", str(corpus), f"-max_total_time={seconds}", "-timeout=60", f"-artifact_prefix={root}/"], attempt
-    )
+    # libFuzzer's own limit is off, because it counts the peak memory of the process that started this one
+    limits = [f"-max_total_time={seconds}", "-timeout=60", "-rss_limit_mb=0"]
+    atheris.Setup(["fuzz", str(corpus), *limits, f"-artifact_prefix={root}/"], attempt)
     atheris.Fuzz()
 
 

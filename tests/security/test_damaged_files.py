@@ -173,7 +173,7 @@ def read_list(folder: Path) -> None:
 def declared(folder: Path) -> None:
     (folder / "sweep.yaml").write_text(
         "sweep: mine\nrecipe: byol_r50_300ep\nseeds: 2\ngrid: {objective.tau_base: [0.9, 0.99]}\n"
-        "paired:\n  optimizer.base_lr: log:0.1:1:2\nset: {model.projector: [64, 32]}\n"
+        "paired:\n  optimizer.base_lr: log:0.1:1:2\nset: {model.projector: [64, 32], model.predictor: [64, 32]}\n"
     )
 
 
