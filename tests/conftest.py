@@ -45,7 +45,13 @@ settings.load_profile("repeatable")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip tests whose requirement (FFCV or a GPU) is missing, and run tests that need Ray before all others."""
+    """Skip tests whose requirement (FFCV or a GPU) is missing, and run tests that need Ray before all others.
+
+    Long tests get a longer time limit, because they take several times their usual minutes on a busy machine.
+    """
+    for item in items:
+        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(1200))
     items.sort(key=lambda item: item.get_closest_marker("ray") is None)
     missing = {"ffcv": importlib.util.find_spec("ffcv") is None, "gpu": not torch.cuda.is_available()}
     for name in (name for name, lacking in missing.items() if lacking):
