@@ -10,8 +10,8 @@ fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
 # Print the interpreter that HARNESS_PYTHON names, or the first one that the locked packages support.
 find_python() {
   local candidate
-  for candidate in ${HARNESS_PYTHON:-python3 python3.13 python3.12 python3.11 python}; do
-    if "$candidate" -c 'import ensurepip, sys, venv; sys.exit(not (3, 11) <= sys.version_info < (3, 14))' 2>/dev/null; then
+  for candidate in ${HARNESS_PYTHON:-python3 python3.14 python3.13 python3.12 python3.11 python}; do
+    if "$candidate" -c 'import ensurepip, sys, venv; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null; then
       echo "$candidate"
       return
     fi
@@ -55,7 +55,7 @@ install_for_ffcv() {
 
 started=$SECONDS
 python=$(find_python) ||
-  fail "Python 3.11, 3.12 or 3.13 with venv is needed (Debian: python3-venv); name one with HARNESS_PYTHON=/path/to/python3.12"
+  fail "Python 3.11 to 3.14 with venv is needed (Debian: python3-venv); name one with HARNESS_PYTHON=/path/to/python3.12"
 if [ ! -x .venv/bin/python ]; then
   say "creating .venv with $("$python" --version)"
   "$python" -m venv .venv
