@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import scipy.io
 from PIL import Image
 from scipy.io import savemat
 
@@ -20,6 +21,7 @@ from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.raw_files.folders import Folder, joined
 from harness.data.raw_files.images import encode
+from harness.data.raw_files.matlab import read_matlab
 from harness.data.raw_files.parquet import Shards
 from harness.data.readers.nyu_depth import _values
 from harness.data.readers.voc import CLASSES, _boxes
@@ -96,6 +98,36 @@ def test_arrays_in_other_files_are_refused(way: str, words: str, folder: Folder)
 
 
 # --- MATLAB ---
+
+
+@pytest.mark.parametrize("kind", [0, 8, 14, 0xFFFF])
+def test_values_of_an_unknown_type_do_not_crash_scipy(folder: Folder, kind: int) -> None:
+    """Check that such a file is refused by name; SciPy looks up the type without checking it."""
+    path = folder.root / "a.mat"
+    savemat(path, {"labels": np.arange(30.0)})
+    doubles = struct.pack("<II", 9, 240)
+    path.write_bytes(path.read_bytes().replace(doubles, struct.pack("<II", kind, 240)))
+    with pytest.raises(DataError, match=r"a\.mat cannot be read .*an array is damaged"):
+        folder.matlab("a.mat", "labels")
+
+
+def test_a_text_without_dimensions_does_not_crash_scipy(folder: Folder) -> None:
+    """Check that such a file is refused by name; SciPy reads the last dimension of a text without checking."""
+    path = folder.root / "a.mat"
+    savemat(path, {"name": "text"})
+    path.write_bytes(path.read_bytes().replace(struct.pack("<II", 5, 8), struct.pack("<II", 5, 1)))
+    with pytest.raises(DataError, match=r"a\.mat cannot be read .*an array is damaged"):
+        folder.matlab("a.mat", "name")
+
+
+def test_files_of_matlab_itself_are_accepted() -> None:
+    """Check that the samples that come with SciPy, from many versions of MATLAB, are not taken for damaged."""
+    samples = sorted(Path(scipy.io.matlab.__file__).parent.glob("tests/data/test*_[67].*.mat"))
+    samples = [path for path in samples if "hdf5" not in path.name]
+    assert len(samples) > 50
+    for path in samples:
+        name, *_ = scipy.io.whosmat(path)[0]
+        assert read_matlab(path, name) is not None
 
 
 def test_a_matlab_file_runs_no_code(folder: Folder) -> None:

@@ -2,16 +2,67 @@
 
 from __future__ import annotations
 
+import struct
+import zlib
+from collections.abc import Iterator
 from math import prod
 from pathlib import Path
 from typing import Any
 
+# In version 5 of the format, a file is a header and a list of elements; each has a type, a size and its content.
+HEADER_BYTES = 128
+ARRAY, COMPRESSED = 14, 15  # the types of elements that contain further elements
+NUMBERS = (1, 2, 3, 4, 5, 6, 7, 9, 12, 13, 16, 17, 18)  # the types of elements with numbers or characters
+NESTING = (1, 2, 3, 16, 17)  # the classes of arrays that contain arrays: cells, structures, objects and functions
+SPARSE, COMPLEX = 5, 0x800  # the class of sparse arrays, and the flag of arrays with an imaginary part
+
 
 def read_matlab(path: Path, variable: str) -> Any:
     """Return the value of a variable in a MATLAB file; raise KeyError if the file does not contain the variable."""
-    from scipy.io import loadmat  # noqa: PLC0415 - slow to import, and few readers need it
+    from scipy.io.matlab import loadmat, matfile_version  # noqa: PLC0415 - slow to import, and few readers need it
 
+    if matfile_version(path, appendmat=False)[0] == 1:  # SciPy's number for version 5
+        content = memoryview(path.read_bytes())
+        order = "<" if content[HEADER_BYTES - 2 : HEADER_BYTES] == b"IM" else ">"
+        for kind, element in _elements(content[HEADER_BYTES:], order):
+            unpacked = _elements(_unpacked(element), order) if kind == COMPRESSED else [(kind, element)]
+            for _, array in unpacked:
+                _check_array(array, order)
     return loadmat(path, squeeze_me=True, variable_names=[variable])[variable]
+
+
+def _unpacked(element: memoryview) -> memoryview:
+    return memoryview(zlib.decompressobj().decompress(element))  # MATLAB does not always end the stream
+
+
+def _elements(content: memoryview, order: str) -> Iterator[tuple[int, memoryview]]:
+    """Yield the type and the content of each element in a list."""
+    while content:
+        kind, size = struct.unpack_from(f"{order}II", content)
+        if kind >> 16:  # up to four bytes of content take the place of the size
+            yield kind & 0xFFFF, content[4 : 4 + (kind >> 16)]
+            size = 0
+        elif 8 + size > len(content):
+            raise ValueError("it is cut off")
+        else:
+            yield kind, content[8 : 8 + size]
+        content = content[8 + size + (0 if kind == COMPRESSED else -size % 8) :]
+
+
+def _check_array(array: memoryview, order: str) -> None:
+    """Raise ValueError if an array lacks dimensions or numbers, because SciPy's reader would crash."""
+    if not array:
+        return
+    (described,) = struct.unpack_from(f"{order}I", array, 8)
+    parts = list(_elements(array[16:], order))  # the dimensions, the name, and the values
+    if described & 0xFF in NESTING:
+        for kind, part in parts:
+            if kind == ARRAY:
+                _check_array(part, order)
+        return
+    required = (5 if described & 0xFF == SPARSE else 3) + bool(described & COMPLEX)
+    if len(parts) != required or any(kind not in NUMBERS for kind, _ in parts) or len(parts[0][1]) < 4:
+        raise ValueError("an array is damaged")
 
 
 # the largest allowed number of bytes of an image with its depths, about 30 times as many as real images have
