@@ -149,7 +149,7 @@ class _Call:
 
 def _batch(**changes: object) -> bytes:
     batch = {"data": np.zeros((30, 3072), dtype=np.uint8), "labels": [0] * 30}
-    return pickle.dumps({key: value for key, value in (batch | changes).items() if value is not None})
+    return pickle.dumps({key: value for key, value in (batch | changes).items() if value is not None}, protocol=4)
 
 
 @pytest.mark.parametrize(
