@@ -107,7 +107,7 @@ def test_a_damaged_image_is_named(folder: Path, tmp_path: Path) -> None:
         raw.seek(int(file.starts[position]))
         raw.write(b"\0" * 64)
     scenes = Scenes(open_dataset(NAME, tmp_path), "valid", 1)
-    with pytest.raises(DataError, match=rf"written: {file.indices[position]}; .* prepare the dataset again"):
+    with pytest.raises(DataError, match=rf"written: {file.indices[position]}; .* prepare it again"):
         list(scenes.batches(np.arange(4), 4, kept))
     scenes.close()
 
