@@ -7,6 +7,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -35,7 +36,7 @@ from harness.launch.site import Site, commit
 from harness.launch.stop_signals import KEPT, DriverShutdown
 from harness.tracking.attempt import reclaim
 from harness.tracking.lease import Heartbeat, write_lease
-from harness.tracking.record import Runs
+from harness.tracking.record import Runs, write_spec
 
 if TYPE_CHECKING:  # importing these modules takes seconds, because they import the rest of Ray
     from ray.tune import Callback
@@ -61,6 +62,7 @@ REHEARSED_SILENCE_S = 300.0
 # how many trials Tune may start at the same time; usually there are fewer, because the scheduler only suggests as many
 # runs as there is room for
 PENDING_TRIALS = 1000
+WRITERS = 16  # how many specs are written at the same time
 
 
 def sweep(
@@ -85,17 +87,13 @@ def sweep(
         from harness.launch.scheduling.early_stopping import searches_of  # noqa: PLC0415
         from harness.launch.scheduling.retries import Attempts, HangingRuns, Noting  # noqa: PLC0415
         from harness.launch.scheduling.scheduler import Scheduler  # noqa: PLC0415
-        from harness.tracking.record import write_spec  # noqa: PLC0415
 
         gpus = gpus_of(nodes)
         demand_of = rehearsed.demands(site, gpus) if rehearsed else demands(plan, site, gpus)
         check_fits(nodes, demand_of.values())
         if wide := choices(demand_of.values()):
             say(wide)
-        # skip runs with an unreadable record, because their folders may belong to another user
-        unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
-        for spec in (spec for key, spec in plan.specs.items() if key not in unreadable):
-            write_spec(site.runs, spec)
+        _write_specs(plan, site.runs)
         attempts = Attempts(site.runs, rehearsed is not None, say)
         sweep_started = time.monotonic()
         site.ray.mkdir(parents=True, exist_ok=True)
@@ -140,6 +138,15 @@ def sweep(
         ended - sweep_started,
         gpus,
     )
+
+
+def _write_specs(plan: Plan, runs: Runs) -> None:
+    """Write the specs of all runs, several at a time, because each of thousands of files waits for the disk."""
+    # skip runs with an unreadable record, because their folders may belong to another user
+    unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
+    specs = [spec for key, spec in plan.specs.items() if key not in unreadable]
+    with ThreadPoolExecutor(WRITERS, thread_name_prefix="specs") as pool:
+        list(pool.map(partial(write_spec, runs), specs))
 
 
 def _tune(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, scratch: str) -> None:
