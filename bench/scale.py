@@ -8,6 +8,7 @@ cores as `--places` says, so that this number of runs is executed at once.
 from __future__ import annotations
 
 import argparse
+import io
 import itertools
 import json
 import math
@@ -18,7 +19,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -149,7 +150,7 @@ def plain_tune_fill_s(places: int) -> float:
 
     with tempfile.TemporaryDirectory() as begun, tempfile.TemporaryDirectory() as storage:
         began_unix_s = time.time()
-        with joined(None):
+        with joined(None), redirect_stdout(io.StringIO()):  # Tune prints a line for each trial
             tune.Tuner(
                 trial,
                 param_space={"folder": begun},
