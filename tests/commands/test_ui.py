@@ -57,7 +57,8 @@ def test_the_web_interface(tmp_path: Path, runs: Runs, write: Callable[..., Reco
 
     address, folder = f"http://127.0.0.1:{(port := free_port())}", tmp_path / "working folder"
     folder.mkdir()
-    command = [sys.executable, "-m", "harness", "ui", "--port", str(port)]
+    # a shell starts background jobs with SIGINT ignored, which the interface would inherit from the tests
+    command = ["env", "--default-signal=INT", sys.executable, "-m", "harness", "ui", "--port", str(port)]
     with (
         subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as interface,
         ExitStack() as held,
