@@ -22,6 +22,7 @@ from harness.tracking.record import Record, write_spec
 from tests.support import GOLDEN_FOLDER
 
 
+@pytest.mark.slow
 def test_imported_encoders_are_compared(
     own_checkout: Path, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -123,6 +123,7 @@ def _exchange_from_the_cpu(_rank: int, context: RunContext, key: str) -> str | N
 
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="the simulated accelerator would replace CUDA")
+@pytest.mark.slow
 def test_a_collective_on_the_wrong_device_is_found(runs: Runs, rehearsal: RunContext, tiny: Tiny) -> None:
     """Check that a rehearsal finds tensors exchanged on a wrong device; a real run would fail after its last update."""
     schedule = replace(tiny[0].schedule, update_batch=256, statistics_batch=256)  # few updates: the device is slow

@@ -89,9 +89,8 @@ def test_a_network_that_is_compiled_wrongly_is_trained_uncompiled(
     assert not compiled(network)
 
 
-@pytest.mark.parametrize(
-    "objective", [BYOL, pytest.param(SUPERVISED, marks=pytest.mark.slow)], ids=["byol", "supervised"]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("objective", [BYOL, SUPERVISED], ids=["byol", "supervised"])
 def test_nothing_is_compiled_after_the_first_update(objective: dict[str, Any], digits: Dataset) -> None:
     """Check that only the first update compiles the network, and that a smaller last batch needs no new compilation."""
     graphs: list[torch.fx.GraphModule] = []
