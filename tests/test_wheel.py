@@ -70,7 +70,7 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
     shutil.copy(CHECKOUT / "docs" / "results" / "laptop.json.gz", tmp_path)
     ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
-    environment |= {"PYTHONPATH": str(installed), "PYTHONPYCACHEPREFIX": str(tmp_path / "compiled")}
+    environment |= {"PYTHONPATH": str(installed), "PYTHONDONTWRITEBYTECODE": "1"}
 
     def output(*words: str) -> str:
         command = [sys.executable, "-m", "harness", *words]
