@@ -29,12 +29,13 @@ from harness.launch.planning.plan import Plan, make_plan
 from harness.tracking.attempt import Attempt, begin
 from harness.tracking.record import Record, Runs
 from harness.tracking.sqlite_store import PREFIX, SqliteStore
-from tests.support import FAIR_RAY, copy_declarations
+from tests.support import FAIR_RAY, copy_declarations, python_path
 
 if not torch.cuda.is_available():  # tests.support.accelerator pretends to be a GPU
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.
     import tests.support.accelerator  # noqa: F401
 os.environ |= FAIR_RAY  # tests and the processes that they start use these settings of Ray
+os.environ |= python_path(*filter(None, [os.environ.get("PYTHONPATH")]))
 # Python looks for garbage after every 700 new objects, which slows down the imports of all test files.
 gc.set_threshold(50_000)
 # Hypothesis generates the same examples every time, so that a failure is due to a change in the code. An example has no

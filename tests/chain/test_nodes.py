@@ -25,6 +25,7 @@ from harness.launch.stop_signals import KEPT
 from harness.tracking.lease import read_owner
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, Runs
+from tests.support import RAY_HEAD, python_path
 from tests.support.checkout import Checkout, edited
 from tests.support.ranks import on_two_ranks
 
@@ -47,8 +48,8 @@ def other_code(tmp_path_factory: pytest.TempPathFactory) -> str:
 @pytest.fixture(scope="module")
 def cluster(other_code: str) -> Iterator[Cluster]:
     """Start a Ray cluster of one worker node and a head that executes no runs."""
-    environment = {"PYTHONPATH": other_code}
-    whole = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "env_vars": environment})
+    environment = python_path(other_code)
+    whole = Cluster(initialize_head=True, head_node_args=RAY_HEAD | {"env_vars": environment})
     whole.add_node(num_cpus=2, env_vars=environment)
     yield whole
     whole.shutdown()
@@ -155,7 +156,7 @@ def test_a_node_with_another_version_of_torch_is_refused(
     checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
 ) -> None:
     """Check that a node with another version of torch, which would change results, is refused before any run starts."""
-    node = cluster.add_node(num_cpus=1, env_vars={"PYTHONPATH": os.pathsep.join([other_torch(tmp_path), other_code])})
+    node = cluster.add_node(num_cpus=1, env_vars=python_path(other_torch(tmp_path), other_code))
     with drive(checkout, cluster, tmp_path / "said") as driver:
         _, complaint = driver.communicate()
     assert driver.returncode == 2, complaint
@@ -175,14 +176,14 @@ def test_runs_of_a_dead_node_continue_on_others(
     """
     said = tmp_path / "said"
     for _ in range(2):
-        cluster.add_node(num_cpus=1, env_vars={"PYTHONPATH": other_code})
+        cluster.add_node(num_cpus=1, env_vars=python_path(other_code))
     with drive(checkout, cluster, said) as driver:
         held = until(lambda: owners(checkout), driver)
         dead = kill_node_of(cluster, next(iter(held.values())))
         lost = seem_elsewhere(checkout, dead)
         assert lost, "no run was interrupted by the death of the node"
         until(lambda: "Ray's nodes: 1 gone, 0 new" in said.read_text(), driver)
-        cluster.add_node(num_cpus=2, env_vars={"PYTHONPATH": other_code})
+        cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
         _, complaint = driver.communicate()
     assert driver.returncode == 0, said.read_text() + complaint
     assert complaint == ""
@@ -240,7 +241,7 @@ def rank_main(_rank: int, keys: list[str], place: RunContext) -> None:
 def test_a_run_leaves_a_node_that_will_be_shut_down(tmp_path: Path) -> None:
     """Check that a run saves its progress when Ray drains its node, as for a spot machine, and continues elsewhere."""
     checkout = Checkout(tmp_path, epochs=20, cells={"long": {}}, pause_s=0.2)
-    nodes = Cluster(initialize_head=True, head_node_args={"num_cpus": 0})
+    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     try:
         for _ in range(2):
@@ -269,14 +270,14 @@ def test_a_run_leaves_a_node_that_will_be_shut_down(tmp_path: Path) -> None:
 def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
     """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
     checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
-    nodes = Cluster(initialize_head=True, head_node_args={"num_cpus": 0})
+    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
     command = checkout.command(*COMMAND, **reaching(nodes))
     try:
         nodes.add_node(num_cpus=1)
         with said.open("w") as out, subprocess.Popen(**command, stdout=out, stderr=subprocess.PIPE) as driver:
             (pid,) = until(lambda: owners(checkout), driver).values()
             kill_node_of(nodes, pid)
-            late = nodes.add_node(num_cpus=8, env_vars={"PYTHONPATH": other_torch(tmp_path / "packages")})
+            late = nodes.add_node(num_cpus=8, env_vars=python_path(other_torch(tmp_path / "packages")))
             until(lambda: "1 gone, 0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2], driver)
             nodes.add_node(num_cpus=1)
             _, complaint = driver.communicate()

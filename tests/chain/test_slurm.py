@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from harness.tracking.metric_log import MetricLog
-from tests.support import CHECKOUT, FAIR_RAY
+from tests.support import CHECKOUT, FAIR_RAY, python_path
 from tests.support.checkout import CELLS, Checkout
 from tests.support.slurm import Slurm, end_all_with, processes_with
 
@@ -39,7 +39,7 @@ def slurm(tmp_path: Path) -> Iterator[Slurm]:
 def environment(home: Path) -> dict[str, str]:
     """Return the environment variables of the user who submits the job."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("HARNESS_", "RAY_", "SLURM_"))}
-    return kept | FAIR_RAY | {"HARNESS_HOME": str(home), "PYTHONPATH": str(CHECKOUT)}
+    return kept | FAIR_RAY | python_path(CHECKOUT) | {"HARNESS_HOME": str(home)}
 
 
 @pytest.mark.long
@@ -53,7 +53,7 @@ def test_a_stopped_job_is_requeued_and_completes_the_table(slurm: Slurm, tmp_pat
     checkout = Checkout(tmp_path, epochs=3, pause_s=0.1)
     (checkout.root / "cluster").symlink_to(CHECKOUT / "cluster")
     (checkout.root / ".venv").symlink_to(sys.prefix)
-    submitted = {**environment(checkout.home), "PYTHONPATH": str(checkout.elsewhere)}
+    submitted = environment(checkout.home) | python_path(checkout.elsewhere)
     told = {"job": 31_000 + os.getpid(), "root": checkout.root, **submitted}
     logs = checkout.home / "slurm" / str(told["job"])
 

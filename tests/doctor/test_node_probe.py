@@ -20,6 +20,7 @@ from harness.doctor.machine import Question, node_versions, on_node
 from harness.doctor.storage import answer, meeting
 from harness.launch.ray_cluster import versions
 from harness.launch.site import Site
+from tests.support import RAY_HEAD
 
 OWN = ["open files", "shared memory", "memory", "gpus"]
 QUESTION = Question(machine="cpu", scratch=None)
@@ -28,7 +29,7 @@ QUESTION = Question(machine="cpu", scratch=None)
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:
     """Return the address of a Ray cluster with one worker node and a head that executes no runs."""
-    cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0})
+    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
     cluster.add_node(num_cpus=1)
     yield cluster.address
     cluster.shutdown()

@@ -1,13 +1,22 @@
 """Helpers for tests in several folders: small runs, temporary servers and clusters, and the path of this checkout."""
 
+import os
 import shutil
 from pathlib import Path
 
 CHECKOUT = Path(__file__).parents[2]
 GOLDEN_FOLDER = CHECKOUT / "tests" / "golden"
+STARTUP = CHECKOUT / "tests" / "support" / "startup"
 # By default, Ray gives its workers low priority, so that a sweep would make no progress while other tests compute. It
 # also starts processes in advance, which no test uses.
 FAIR_RAY = {"RAY_worker_niceness": "0", "RAY_prestart_worker_first_driver": "0"}
+# The dashboard of a Ray cluster consists of about ten Python processes, and no test uses it.
+RAY_HEAD = {"num_cpus": 0, "include_dashboard": False}
+
+
+def python_path(*folders: str | Path) -> dict[str, str]:
+    """Return the variable PYTHONPATH with these folders, and with the folder that makes processes start faster."""
+    return {"PYTHONPATH": os.pathsep.join(map(str, (*folders, STARTUP)))}
 
 
 def copy_declarations(root: Path) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from harness.core.file_io import write_whole
 from harness.tracking.record import Runs
+from tests.support import STARTUP
 from tests.support.checkout import Checkout
 from tests.support.mlflow_server import Server
 from tests.support.postgres import Postgres
@@ -75,7 +76,7 @@ class Disturbed:
         self.uri = self._server.uri
         clock = self._folder / "clock"
         clock.mkdir()
-        (clock / "sitecustomize.py").write_text(CHANGED_CLOCK)
+        (clock / "sitecustomize.py").write_text((STARTUP / "sitecustomize.py").read_text() + CHANGED_CLOCK)
         self._clock_step_s = clock / "step_s"
         self._clock_step_s.write_text("0")
         self._variables = {"MLFLOW_TRACKING_URI": self.uri, "HARNESS_DATA": data, "PYTHONPATH": str(clock)}

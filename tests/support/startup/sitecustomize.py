@@ -1,0 +1,11 @@
+"""Let Python look for garbage less often; every process that a test starts imports this module first.
+
+These processes, most of them Ray's, spend more time importing torch and Ray than working. By default, Python looks for
+garbage after every 700 new objects, and scans all imported modules again when it exits.
+"""
+
+import atexit
+import gc
+
+gc.set_threshold(50_000)
+atexit.register(gc.freeze)
