@@ -134,7 +134,7 @@ bench-tracking: .venv/ready ## check that MLflow with PostgreSQL keeps every met
 	  $(if $(WRITERS),--writers $(WRITERS))
 
 chaos: .venv/ready ## compare a sweep under random faults (SEED=0) with an undisturbed one; takes minutes
-	@.venv/bin/python -m tests.support.chaos $(if $(SEED),--seed $(SEED))
+	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
 
 docs: .venv/ready ## update the generated parts of docs/deviations.md and docs/results/
 	@.venv/bin/python -m harness.reporting.deviation_docs

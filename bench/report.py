@@ -170,7 +170,7 @@ def main() -> int:
         built = set()
         uri = f"sqlite:///{home.resolve() / 'mlflow.db'}"
         if chosen.server:
-            from tests.support.mlflow_server import Server  # noqa: PLC0415  # part of the tests
+            from tests.support.programs.mlflow_server import Server  # noqa: PLC0415  # part of the tests
 
             uri = stack.enter_context(Server(Path(scratch), uri)).uri
             seconds, busy, memory = timed("sync --verify", chosen.profile, home.resolve(), root, uri)

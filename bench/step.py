@@ -47,7 +47,7 @@ from harness.training.gpu.precision import prepare_device
 from harness.training.process_group import Ranks, _Exchange
 from harness.training.state import build_state
 from harness.training.step import Plan, group_loss, update
-from tests.support.small_pretrainings import BYOL, VIEW, pretrain
+from tests.support.runs.small_pretrainings import BYOL, VIEW, pretrain
 
 if TYPE_CHECKING:
     from harness.launch.machines import Machine

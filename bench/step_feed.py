@@ -26,7 +26,7 @@ from harness.training.gpu.compiled_networks import compile_networks
 from harness.training.process_group import Ranks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
-from tests.support.small_pretrainings import VIEW
+from tests.support.runs.small_pretrainings import VIEW
 
 COLOURS = IMAGENET_MEAN, IMAGENET_STD
 UPDATES, FIRST = 12, 3  # the number of updates that are measured, and of earlier updates in which kernels are compiled

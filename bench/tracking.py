@@ -1,8 +1,8 @@
 """Check that MLflow on PostgreSQL neither loses nor duplicates metrics of many processes, and time the transfers.
 
-Many processes send made-up metrics as fast as MLflow accepts them (tests/support/store_writers.py). Each run is sent by
-two processes at the same time. The processes write first directly to PostgreSQL, and then through an MLflow server over
-HTTP. The database and the MLflow server are temporary and accept connections from this machine only.
+Many processes send made-up metrics as fast as MLflow accepts them (tests/support/stress/store_writers.py). Each run is
+sent by two processes at the same time. The processes write first directly to PostgreSQL, and then through an MLflow
+server over HTTP. The database and the MLflow server are temporary and accept connections from this machine only.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from pathlib import Path
 
 from harness.tracking.record import Runs
 from harness.tracking.sqlite_store import store_at
-from tests.support.mlflow_points import difference
-from tests.support.mlflow_server import Server
-from tests.support.postgres import Postgres
-from tests.support.store_writers import write_all
+from tests.support.programs.mlflow_server import Server
+from tests.support.programs.postgres import Postgres
+from tests.support.stress.mlflow_points import difference
+from tests.support.stress.store_writers import write_all
 
 LOOK_UPS = 200  # the number of runs that are looked up; three tables have about this many runs
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.chaos import Chaos
-from tests.support.postgres import WITHOUT, find_postgres
-from tests.support.sweep_faults import Fault
+from tests.support.programs.postgres import WITHOUT, find_postgres
+from tests.support.stress.chaos import Chaos
+from tests.support.stress.sweep_faults import Fault
 
 pytestmark = [pytest.mark.long, pytest.mark.ray]
 

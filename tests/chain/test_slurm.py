@@ -16,7 +16,7 @@ import pytest
 from harness.tracking.metric_log import MetricLog
 from tests.support import CHECKOUT, FAIR_RAY, python_path
 from tests.support.checkout import CELLS, Checkout
-from tests.support.slurm import Slurm, end_all_with, processes_with
+from tests.support.programs.slurm import Slurm, end_all_with, processes_with
 
 SCRIPT = "shared.sbatch"
 

@@ -12,7 +12,7 @@ from harness.launch.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, read_spec, write_spec
 from tests.support.checkout import Checkout
-from tests.support.sweep_faults import COMMAND, ISOLATED
+from tests.support.stress.sweep_faults import COMMAND, ISOLATED
 
 pytestmark = [pytest.mark.long, pytest.mark.ray, pytest.mark.timeout(1200)]
 

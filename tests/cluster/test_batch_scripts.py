@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.parsing.declarations import project_root
-from tests.support.slurm import Slurm, end_all_with, processes_with, write_program
+from tests.support.programs.slurm import Slurm, end_all_with, processes_with, write_program
 
 SCRIPTS = ("shared.sbatch", "exclusive.sbatch")
 # each test process uses a different job number, because the scripts derive ports from the job number

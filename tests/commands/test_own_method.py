@@ -15,7 +15,7 @@ from harness.config.specs.pretraining import Pretrain
 from harness.config.specs.run_key import run_key
 from harness.tracking.record import Runs, read_spec, write_spec
 from tests.support import CHECKOUT
-from tests.support.own_methods import EXAMPLES
+from tests.support.runs.own_methods import EXAMPLES
 
 SWEEP = ["sweep", "byol_r50_300ep", "--method", "mine.py"]
 

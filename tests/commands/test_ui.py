@@ -18,7 +18,7 @@ from harness.tracking.record import Record, Runs
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.store import MemoryStore
 from harness.tracking.sync import sync
-from tests.support.postgres import free_port
+from tests.support.programs.postgres import free_port
 
 
 @pytest.fixture(autouse=True)

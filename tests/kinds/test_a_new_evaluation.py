@@ -49,7 +49,7 @@ def _registered() -> Iterator[None]:
     """Register the toy evaluation for one test; for real evaluations, this happens when their file is loaded."""
     registries = (kinds(), DECLARATIONS, METRICS)
     before = [dict(registry) for registry in registries]
-    register(import_module("tests.support.nearest_mean").NearestMean)
+    register(import_module("tests.support.runs.nearest_mean").NearestMean)
     yield
     for registry, known in zip(registries, before, strict=True):
         registry.clear()

@@ -16,8 +16,8 @@ from harness.training.process_group import Ranks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support import CHECKOUT
-from tests.support.own_methods import EXAMPLES, own
-from tests.support.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.own_methods import EXAMPLES, own
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
 
 pytestmark = pytest.mark.usefixtures("float64")
 HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=False, target='online')\n"

@@ -21,7 +21,7 @@ from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record, Runs
 from harness.tracking.store import MemoryStore, StoreError
 from tests.support import copy_declarations
-from tests.support.postgres import free_port
+from tests.support.programs.postgres import free_port
 
 SECRET, PART = "hunter2-S3cr/t@x", "S3cr"  # this password contains an unescaped slash and at sign
 KEY = "0" * 16

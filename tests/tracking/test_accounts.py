@@ -25,7 +25,7 @@ from harness.tracking.record import Record, Runs
 from harness.tracking.store import StoreError
 from harness.tracking.sync import sync
 from tests.support import CHECKOUT
-from tests.support.postgres import WITHOUT, Postgres, find_postgres, free_port
+from tests.support.programs.postgres import WITHOUT, Postgres, find_postgres, free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=WITHOUT)]
 DOCKER = CHECKOUT / "cluster" / "docker"

@@ -18,10 +18,10 @@ from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record, Runs
 from harness.tracking.store import EXPERIMENT, StoreError
 from harness.tracking.sync import sync
-from tests.support.mlflow_points import difference
-from tests.support.mlflow_server import Server
-from tests.support.postgres import WITHOUT, Postgres, find_postgres
-from tests.support.store_writers import Counts, write_all
+from tests.support.programs.mlflow_server import Server
+from tests.support.programs.postgres import WITHOUT, Postgres, find_postgres
+from tests.support.stress.mlflow_points import difference
+from tests.support.stress.store_writers import Counts, write_all
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=WITHOUT)]
 KEY = "a" * 16

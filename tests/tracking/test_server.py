@@ -13,7 +13,7 @@ from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record, Runs
 from harness.tracking.store import EXPERIMENT, StoreError
 from harness.tracking.sync import sync
-from tests.support.mlflow_server import Server
+from tests.support.programs.mlflow_server import Server
 
 pytestmark = pytest.mark.server
 KEY = "a" * 16

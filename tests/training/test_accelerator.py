@@ -29,7 +29,7 @@ from harness.training.process_group import Ranks
 from harness.training.state import State, build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import on_two_ranks
-from tests.support.small_pretrainings import (
+from tests.support.runs.small_pretrainings import (
     BYOL,
     IMAGES,
     MECHANISMS,

@@ -17,7 +17,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.training import batches
 from harness.training.batches import Feed, LookAhead, StreamFeed, TrainingBatch
 from harness.training.process_group import Ranks
-from tests.support.small_pretrainings import BYOL, pretrain
+from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 CPU = torch.device("cpu")
 

@@ -15,7 +15,7 @@ from harness.training.process_group import Ranks, averaging
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import first_of, on_two_ranks
-from tests.support.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
 
 UNREACHED = "0.weight"
 

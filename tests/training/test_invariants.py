@@ -18,8 +18,8 @@ from harness.training.pretraining import Pretraining
 from harness.training.process_group import Ranks
 from harness.training.state import State, SupervisedState, build_state, build_supervised
 from harness.training.step import Plan, update, update_supervised
-from tests.support.own_methods import EXAMPLES, own
-from tests.support.small_pretrainings import BYOL, IMAGES, SIMCLR, STOPPED, mechanism, noise, pretrain, supervised
+from tests.support.runs.own_methods import EXAMPLES, own
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, SIMCLR, STOPPED, mechanism, noise, pretrain, supervised
 
 CPU = torch.device("cpu")
 COLLAPSING: dict[str, Any] = {**STOPPED, "target": "online", "predictor": False}

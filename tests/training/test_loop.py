@@ -20,7 +20,7 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.pretraining import Pretraining, pretraining_task
 from harness.training.process_group import Ranks
 from harness.training.supervised import Supervised
-from tests.support.small_pretrainings import BYOL, SIMCLR, pretrain, supervised
+from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain, supervised
 
 CPU = torch.device("cpu")
 UPDATES = 5  # the tests end real pretrainings after this number of updates

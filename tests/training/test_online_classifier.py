@@ -11,7 +11,7 @@ from harness.config.specs.pretraining import Pretrain
 from harness.data.storage.prepared_dataset import Dataset
 from harness.training.pretraining import Pretraining
 from harness.training.process_group import Ranks
-from tests.support.small_pretrainings import BYOL, mechanism, pretrain
+from tests.support.runs.small_pretrainings import BYOL, mechanism, pretrain
 
 UPDATES = 40
 

@@ -18,8 +18,8 @@ from harness.launch.planning.cost_model import costs
 from harness.models.resnet import ResNet
 from harness.training.pretraining import MEASUREMENTS, Pretraining
 from harness.training.process_group import Ranks
-from tests.support.recorded_run import run
-from tests.support.small_pretrainings import BYOL, pretrain
+from tests.support.runs.recorded_run import run
+from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 SPEC, ONE = pretrain(BYOL, epochs=1), Ranks.join(8, 8)
 

@@ -16,9 +16,18 @@ from harness.training.batch_plan import BatchPlanError
 from harness.training.process_group import Ranks
 from harness.training.state import build_state, build_supervised
 from harness.training.step import Plan, update, update_supervised
-from tests.support.own_methods import EXAMPLES, own
 from tests.support.ranks import on_two_ranks
-from tests.support.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain, supervised
+from tests.support.runs.own_methods import EXAMPLES, own
+from tests.support.runs.small_pretrainings import (
+    BYOL,
+    IMAGES,
+    MECHANISMS,
+    SIMCLR,
+    mechanism,
+    noise,
+    pretrain,
+    supervised,
+)
 
 # BYOL, SimCLR and supervised training are tested with 8 updates, and all other variants with 4
 UPDATES, FEW = 8, 4

@@ -15,7 +15,7 @@ from harness.training.invariants import SLACK, inspect, loss_range
 from harness.training.process_group import Ranks
 from harness.training.state import State, build_state
 from harness.training.step import Plan, group_loss, update
-from tests.support.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
 
 CPU = torch.device("cpu")
 pytestmark = pytest.mark.usefixtures("float64")

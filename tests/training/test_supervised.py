@@ -16,7 +16,7 @@ from harness.models.byol_networks import classifier
 from harness.models.norm import SEEN, commit, norms
 from harness.training.process_group import Ranks
 from harness.training.supervised import Supervised
-from tests.support.small_pretrainings import supervised
+from tests.support.runs.small_pretrainings import supervised
 
 CPU = torch.device("cpu")
 

@@ -23,7 +23,7 @@ from harness.training.process_group import Ranks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import on_two_ranks
-from tests.support.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
 
 CPU = torch.device("cpu")
 UPDATES, BATCH, TOLERANCE = 50, 16, 1e-10

@@ -31,7 +31,7 @@ from harness.models.norm import commit, set_momentum
 from harness.models.resnet import ResNet
 from harness.training import loop
 from harness.training.process_group import Ranks
-from tests.support.task_checks import resumes, same_on_two_ranks, updated
+from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
 
 CPU = torch.device("cpu")
 NAME = "voc2007-boxes-stand-in"

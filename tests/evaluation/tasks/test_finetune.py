@@ -35,8 +35,8 @@ from harness.models.norm import BatchNorm, commit
 from harness.models.resnet import ResNet
 from harness.training import loop
 from harness.training.process_group import Ranks
-from tests.support.recorded_run import run
-from tests.support.task_checks import resumes, same_on_two_ranks, updated
+from tests.support.runs.recorded_run import run
+from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
 
 CPU = torch.device("cpu")
 

@@ -29,8 +29,8 @@ from harness.kinds.logistic import Strengths
 from harness.models.resnet import ResNet
 from harness.training import loop
 from harness.training.process_group import Ranks
-from tests.support.logistic_evaluations import Told, encoder, evaluation
 from tests.support.ranks import on_two_ranks
+from tests.support.runs.logistic_evaluations import Told, encoder, evaluation
 from tests.support.sklearn_solver import fit_path_sklearn
 
 pytestmark = pytest.mark.timeout(120)

@@ -13,7 +13,7 @@ from harness.evaluation.protocol.seal import Scores, Seal, SealError
 from harness.evaluation.tasks.logistic_transfer import TransferEvaluation
 from harness.kinds.logistic import Strengths
 from harness.training import loop
-from tests.support.logistic_evaluations import Counted, Told, evaluation
+from tests.support.runs.logistic_evaluations import Counted, Told, evaluation
 
 pytestmark = pytest.mark.timeout(120)
 

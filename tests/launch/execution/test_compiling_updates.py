@@ -24,7 +24,7 @@ from harness.training.pretraining import Pretraining, pretraining_task
 from harness.training.process_group import Ranks
 from harness.training.supervised import Supervised
 from tests.support.ranks import on_two_ranks
-from tests.support.small_pretrainings import BYOL, SUPERVISED, pretrain
+from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
 
 CPU = torch.device("cpu")
 

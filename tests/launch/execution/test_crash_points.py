@@ -31,7 +31,7 @@ from harness.launch.execution.run import execute
 from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, write_spec
-from tests.support.small_pretrainings import BYOL, pretrain
+from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 Tiny = tuple[Pretrain, Linear]
 OPERATIONS = ("fsync", "replace", "rename", "link", "unlink", "mkdir", "rmdir")

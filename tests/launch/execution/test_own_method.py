@@ -15,7 +15,7 @@ from harness.core.errors import ConfigError
 from harness.kinds.linear import Linear
 from harness.launch.execution.standalone import train
 from harness.tracking.record import Runs
-from tests.support.own_methods import EXAMPLES, own
+from tests.support.runs.own_methods import EXAMPLES, own
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

@@ -19,7 +19,7 @@ from harness.training.gpu.compiled_networks import TOLERANCES
 from harness.training.process_group import Ranks
 from harness.training.state import State, SupervisedState, build_state
 from harness.training.step import Plan, update
-from tests.support.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
 
 CPU = torch.device("cpu")
 

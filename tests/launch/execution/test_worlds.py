@@ -23,7 +23,7 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import first_of, on_two_ranks
-from tests.support.small_pretrainings import BYOL, pretrain
+from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 EPOCHS, BATCH, HALF, ALL = 4, 128, 20, 1000  # 4 epochs have 40 updates, and the loss of each update is reported
 # Relative tolerances for the difference between the losses on one worker and on two. With eight seeds, float32 losses

@@ -19,7 +19,7 @@ from harness.training.gpu.compiled_networks import compile_encoder, compile_netw
 from harness.training.pretraining import pretraining_task
 from harness.training.process_group import Ranks
 from harness.training.supervised import Supervised
-from tests.support.small_pretrainings import BYOL, SUPERVISED, pretrain
+from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
 
 CPU = torch.device("cpu")
 

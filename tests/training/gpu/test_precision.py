@@ -17,7 +17,7 @@ from harness.training.gpu.precision import prepare_device
 from harness.training.process_group import Ranks
 from harness.training.state import State, build_state
 from harness.training.step import Plan, group_loss, update
-from tests.support.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
 
 CPU = torch.device("cpu")
 SPECS = {"byol": pretrain(BYOL), "simclr": pretrain(SIMCLR), **{name: mechanism(name) for name in MECHANISMS}}

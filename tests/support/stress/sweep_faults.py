@@ -19,9 +19,9 @@ from harness.core.file_io import write_whole
 from harness.tracking.record import Runs
 from tests.support import STARTUP
 from tests.support.checkout import Checkout
-from tests.support.mlflow_server import Server
-from tests.support.postgres import Postgres
-from tests.support.sweep_outcome import last_step, processes
+from tests.support.programs.mlflow_server import Server
+from tests.support.programs.postgres import Postgres
+from tests.support.stress.sweep_outcome import last_step, processes
 
 COMMAND = ("run", "table5b", "--seeds", "1")
 # the command that gives a program process ids of its own, as a container does

@@ -10,7 +10,7 @@ from typing import Any
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs
 from tests.support.checkout import Checkout
-from tests.support.mlflow_points import difference
+from tests.support.stress.mlflow_points import difference
 
 LINGER_SECONDS = 60.0  # how long Ray's processes may outlive a killed driver
 

@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from tests.support.ranks import on_two_ranks
-from tests.support.recorded_run import run
+from tests.support.runs.recorded_run import run
 
 
 def resumes(begin: Callable[[], Any], end: Callable[[Any, Path], Any], folder: Path, stops: tuple[int, ...]) -> None:

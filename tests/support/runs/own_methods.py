@@ -8,7 +8,7 @@ from typing import Any
 from harness.config.parsing.method_file import method_settings
 from harness.config.specs.pretraining import Method, Pretrain
 from tests.support import CHECKOUT
-from tests.support.small_pretrainings import pretrain
+from tests.support.runs.small_pretrainings import pretrain
 
 EXAMPLES = {name: CHECKOUT / "examples" / "methods" / f"{name}.py" for name in ("barlow_twins", "vicreg")}
 

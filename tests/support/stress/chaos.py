@@ -20,8 +20,8 @@ from typing import Any
 
 from harness.tracking.record import Runs
 from tests.support.checkout import Checkout, edited
-from tests.support.sweep_faults import COMMAND, Disturbed, Fault
-from tests.support.sweep_outcome import check, last_step
+from tests.support.stress.sweep_faults import COMMAND, Disturbed, Fault
+from tests.support.stress.sweep_outcome import check, last_step
 
 LASTING = ("server", "postgres", "frozen", "files", "disk")
 KINDS = ("worker", "driver", "bit", "clock", *LASTING)

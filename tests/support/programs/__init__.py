@@ -1,0 +1,1 @@
+"""Run or simulate the programs that tests need: MLflow's server, PostgreSQL, Chromium and SLURM."""

@@ -1,0 +1,1 @@
+"""Create small runs without YAML files, execute them, and record what they report."""
