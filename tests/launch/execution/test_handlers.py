@@ -20,13 +20,14 @@ from harness.config.specs.pretraining import Pretrain, RandomEncoder
 from harness.config.specs.run_key import plain, run_key
 from harness.data.preparation.prepare import prepare
 from harness.kinds.linear import Linear
-from harness.kinds.logistic import FrozenData, Logistic, Strengths
+from harness.kinds.logistic import Logistic, Strengths
 from harness.launch.context import RunContext
 from harness.launch.execution.active_run import build_encoder
 from harness.launch.execution.run import execute
 from harness.launch.execution.standalone import train
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FEATURES, Record, Runs, write_spec
+from tests.support.runs.logistic_evaluations import spec_of
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
@@ -34,22 +35,7 @@ SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="bat
 
 def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: int = 3) -> Logistic:
     """Return the spec of a logistic regression on features of 16-pixel images, with few regularisation strengths."""
-    data = FrozenData(
-        dataset=dataset,
-        train="train",
-        select="valid",
-        test="test",
-        image_size=16,
-        **DATASETS[dataset].identity(),
-    )
-    return Logistic(
-        kind="logistic",
-        evaluation="transfer",
-        evaluation_version=1,
-        subject=subject,
-        data=data,
-        strengths=Strengths(count=count, low=1e-1, high=1e3),
-    )
+    return spec_of(dataset, DATASETS[dataset], subject, Strengths(count=count, low=1e-1, high=1e3))
 
 
 def ended(runs: Runs, place: RunContext, spec: Logistic) -> Record:

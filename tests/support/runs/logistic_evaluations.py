@@ -10,6 +10,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from harness.config.specs.datasets import Facts
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.logistic.solver import Fit
 from harness.evaluation.protocol.feature_cache import FeatureStore
@@ -24,21 +25,14 @@ CPU = torch.device("cpu")
 STRENGTHS = Strengths(count=4, low=1e-2, high=1e4)
 
 
-def spec_of(dataset: Dataset, strengths: Strengths = STRENGTHS) -> Logistic:
+def spec_of(dataset: str, facts: Facts, subject: str = "subject", strengths: Strengths = STRENGTHS) -> Logistic:
     """Return an evaluation by the paper's protocol, but with images of 16 pixels and few regularisation strengths."""
-    data = FrozenData(
-        dataset=dataset.manifest.dataset,
-        train="train",
-        select="valid",
-        test="test",
-        image_size=16,
-        **dataset.facts.identity(),
-    )
+    data = FrozenData(dataset=dataset, train="train", select="valid", test="test", image_size=16, **facts.identity())
     return Logistic(
         kind="logistic",
         evaluation="transfer",
         evaluation_version=1,
-        subject="subject",
+        subject=subject,
         data=data,
         strengths=strengths,
     )
@@ -97,4 +91,5 @@ def evaluation(
     net = changes.pop("net", None) or encoder()
     ranks = Ranks.split(world_and_rank()[0])
     store = FeatureStore(folder / "features", net, dataset, 16, ranks, told.note)
-    return TransferEvaluation(replace(spec_of(dataset), **changes), store, solver, told)
+    spec = replace(spec_of(dataset.manifest.dataset, dataset.facts), **changes)
+    return TransferEvaluation(spec, store, solver, told)
