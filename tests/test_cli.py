@@ -17,7 +17,7 @@ from harness.config.expansion.expand import expand
 from harness.config.parsing.declarations import table_ids
 from harness.config.specs.run_key import plain
 from harness.tracking.record import Record, Runs
-from tests.support import CHECKOUT, copy_declarations
+from tests.support import CHECKOUT, copy_declarations, python_path
 
 
 @pytest.fixture(autouse=True)
@@ -63,7 +63,7 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         text=True,
         check=False,
         timeout=120,
-        env={**os.environ, "PYTHONPATH": str(CHECKOUT)},
+        env=os.environ | python_path(CHECKOUT),
     )
 
 
@@ -300,7 +300,7 @@ def test_a_terminal_without_greek_letters() -> None:
         capture_output=True,
         check=False,
         timeout=120,
-        env={**os.environ, "PYTHONPATH": str(CHECKOUT), "PYTHONIOENCODING": "ascii"},
+        env=os.environ | python_path(CHECKOUT) | {"PYTHONIOENCODING": "ascii"},
     )
     assert told.returncode == 0, told.stderr
     assert b"| Target network | ? |" in told.stdout

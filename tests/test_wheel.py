@@ -15,7 +15,7 @@ import pytest
 
 import harness
 from harness.launch.site import commit
-from tests.support import CHECKOUT, FAIR_RAY, copy_declarations
+from tests.support import CHECKOUT, FAIR_RAY, copy_declarations, python_path
 
 BUILD = "import sys; from setuptools.build_meta import build_wheel; build_wheel(sys.argv[1])"
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")
@@ -70,7 +70,7 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
     shutil.copy(CHECKOUT / "docs" / "results" / "laptop.json.gz", tmp_path)
     ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
-    environment |= {"PYTHONPATH": str(installed), "PYTHONDONTWRITEBYTECODE": "1"}
+    environment |= python_path(installed) | {"PYTHONDONTWRITEBYTECODE": "1"}
 
     def output(*words: str) -> str:
         command = [sys.executable, "-m", "harness", *words]

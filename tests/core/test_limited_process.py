@@ -14,6 +14,7 @@ import pytest
 from harness.core.errors import DataError, UserError
 from harness.core.file_io import process_exists
 from harness.core.limited_process import GROWTH, ROOM, room_for, run_limited
+from tests.support import python_path
 
 ROOM_HERE = 200_000_000
 
@@ -78,7 +79,7 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
         "from tests.core.test_limited_process import wait_for_ever\n"
         f"if __name__ == '__main__':\n    run_limited(wait_for_ever, Path({str(told)!r}), room=10**9, files='x')\n"
     )
-    with subprocess.Popen([sys.executable, script], env={**os.environ, "PYTHONPATH": os.getcwd()}) as parent:
+    with subprocess.Popen([sys.executable, script], env=os.environ | python_path(os.getcwd())) as parent:
         while not (told.exists() and told.read_text()):
             assert parent.poll() is None
             time.sleep(0.05)

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import python_path
+
 pytest.importorskip("numba")
 
 
@@ -22,7 +24,7 @@ def test_code_that_cannot_be_cached_is_compiled(tmp_path: Path) -> None:
         **os.environ,
         "NUMBA_CACHE_LOCATOR_CLASSES": "UserProvidedCacheLocator",
         "NUMBA_CACHE_DIR": str(tmp_path / "file" / "cache"),
-        "PYTHONPATH": f"{tmp_path}{os.pathsep}{os.getcwd()}",
+        **python_path(tmp_path, os.getcwd()),
     }
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["1", "None"]

@@ -1,4 +1,4 @@
-"""Let Python look for garbage less often; every process that a test starts imports this module first.
+"""Let Python look for garbage less often; processes that tests start import this module first.
 
 These processes, most of them Ray's, spend more time importing torch and Ray than working. By default, Python looks for
 garbage after every 700 new objects, and scans all imported modules again when it exits.
