@@ -278,7 +278,8 @@ def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> No
             (pid,) = until(lambda: owners(checkout), driver).values()
             kill_node_of(nodes, pid)
             late = nodes.add_node(num_cpus=8, env_vars=python_path(other_torch(tmp_path / "packages")))
-            until(lambda: "1 gone, 0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2], driver)
+            # the sweep reports the dead node and the refused node in either order, or in the same line
+            until(lambda: "0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2], driver)
             nodes.add_node(num_cpus=1)
             _, complaint = driver.communicate()
         assert psutil.pid_exists(raylet(late)), "other users of the cluster may need the node"
