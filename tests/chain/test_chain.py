@@ -6,13 +6,13 @@ import csv
 import json
 import signal
 import subprocess
-import time
 
 import pytest
 
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs
 from tests.support.checkout import CELLS, Checkout, edited
+from tests.support.processes import Child
 
 pytestmark = [pytest.mark.ray, pytest.mark.timeout(1200)]
 WILD = "wild"
@@ -37,10 +37,8 @@ def test_ctrl_c_ends_a_sweep(checkout: Checkout) -> None:
     """Check that Ctrl-C ends a sweep with one line of output and exit code 130, and that started runs are kept."""
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     one_cell = ("table5b", "--seeds", "1", "--cell", "byol")
-    with subprocess.Popen(**checkout.command("run", *one_cell), **pipes) as process:
-        runs = Runs(checkout.home / "runs")
-        while not runs.keys() and process.poll() is None:
-            time.sleep(0.1)
+    with Child(**checkout.command("run", *one_cell), **pipes) as process:
+        process.until(Runs(checkout.home / "runs").keys)
         process.send_signal(signal.SIGINT)
         said, complaint = process.communicate()
     assert process.returncode == 130, said + complaint

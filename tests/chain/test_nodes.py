@@ -9,8 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -27,6 +26,7 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, Runs
 from tests.support import RAY_HEAD, python_path
 from tests.support.checkout import Checkout, edited
+from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks
 
 pytest.importorskip("ray")
@@ -64,19 +64,11 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     return made
 
 
-def until(happens: Callable[[], Any], driver: subprocess.Popen[str]) -> Any:
-    """Wait until a function returns a true value and return that value; fail if the driver exits first."""
-    while not (found := happens()):
-        assert driver.poll() is None, driver.communicate()
-        time.sleep(0.1)
-    return found
-
-
-def drive(checkout: Checkout, cluster: Cluster, said: Path) -> subprocess.Popen[str]:
+def drive(checkout: Checkout, cluster: Cluster, said: Path) -> Child:
     """Start a sweep in a separate process that connects to the cluster; its output is written to the file `said`."""
     variables = {**reaching(cluster), "HARNESS_WORKERS": "2"}
     with said.open("w") as out:
-        return subprocess.Popen(**checkout.command(*COMMAND, **variables), stdout=out, stderr=subprocess.PIPE)
+        return Child(**checkout.command(*COMMAND, **variables), stdout=out, stderr=subprocess.PIPE)
 
 
 def reaching(cluster: Cluster) -> dict[str, str]:
@@ -178,11 +170,11 @@ def test_runs_of_a_dead_node_continue_on_others(
     for _ in range(2):
         cluster.add_node(num_cpus=1, env_vars=python_path(other_code))
     with drive(checkout, cluster, said) as driver:
-        held = until(lambda: owners(checkout), driver)
+        held = driver.until(lambda: owners(checkout))
         dead = kill_node_of(cluster, next(iter(held.values())))
         lost = seem_elsewhere(checkout, dead)
         assert lost, "no run was interrupted by the death of the node"
-        until(lambda: "Ray's nodes: 1 gone, 0 new" in said.read_text(), driver)
+        driver.until(lambda: "Ray's nodes: 1 gone, 0 new" in said.read_text())
         cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
         _, complaint = driver.communicate()
     assert driver.returncode == 0, said.read_text() + complaint
@@ -246,14 +238,14 @@ def test_a_run_leaves_a_node_that_will_be_shut_down(tmp_path: Path) -> None:
     try:
         for _ in range(2):
             nodes.add_node(num_cpus=1)
-        with subprocess.Popen(**checkout.command(*COMMAND, **reaching(nodes)), **pipes) as driver:
-            ((key, pid),) = until(lambda: owners(checkout), driver).items()
+        with Child(**checkout.command(*COMMAND, **reaching(nodes)), **pipes) as driver:
+            ((key, pid),) = driver.until(lambda: owners(checkout)).items()
             left = node_of(nodes, pid)
             drain = [str(Path(sys.executable).with_name("ray")), "drain-node", "--address", nodes.address]
             why = ["--reason", "DRAIN_NODE_REASON_PREEMPTION", "--reason-message", "test"]
             subprocess.run([*drain, "--node-id", left.node_id, *why], check=True, capture_output=True)
             base = Runs(checkout.home / "runs").base(key)
-            second = until(lambda: read_owner(base / "attempt-2"), driver)
+            second = driver.until(lambda: read_owner(base / "attempt-2"))
             assert node_of(nodes, second.pid) is not left
             nodes.remove_node(left, allow_graceful=False)
             said, complaint = driver.communicate()
@@ -274,12 +266,12 @@ def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> No
     command = checkout.command(*COMMAND, **reaching(nodes))
     try:
         nodes.add_node(num_cpus=1)
-        with said.open("w") as out, subprocess.Popen(**command, stdout=out, stderr=subprocess.PIPE) as driver:
-            (pid,) = until(lambda: owners(checkout), driver).values()
+        with said.open("w") as out, Child(**command, stdout=out, stderr=subprocess.PIPE) as driver:
+            (pid,) = driver.until(lambda: owners(checkout)).values()
             kill_node_of(nodes, pid)
             late = nodes.add_node(num_cpus=8, env_vars=python_path(other_torch(tmp_path / "packages")))
             # the sweep reports the dead node and the refused node in either order, or in the same line
-            until(lambda: "0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2], driver)
+            driver.until(lambda: "0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2])
             nodes.add_node(num_cpus=1)
             _, complaint = driver.communicate()
         assert psutil.pid_exists(raylet(late)), "other users of the cluster may need the node"
@@ -296,8 +288,8 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
     checkout.change("launch/ray_cluster.py", "LOST_SECONDS = 30.0", "LOST_SECONDS = 8.0")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     command = checkout.command(*COMMAND, **reaching(cluster))
-    with subprocess.Popen(**command, **pipes) as driver:
-        (key,) = until(lambda: owners(checkout), driver)
+    with Child(**command, **pipes) as driver:
+        (key,) = driver.until(lambda: owners(checkout))
         driver.send_signal(signal.SIGTERM)
         said, complaint = driver.communicate()
     assert driver.returncode == 128 + signal.SIGTERM, said + complaint
@@ -309,8 +301,8 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
     last = max(path.name for path in (folder / "checkpoints").iterdir())
     assert last >= f"checkpoint-{seen.done:09d}.pt", "the last reported update must be saved"
 
-    with subprocess.Popen(**command, **pipes) as driver:
-        until(lambda: owners(checkout), driver)
+    with Child(**command, **pipes) as driver:
+        driver.until(lambda: owners(checkout))
         for kind in ("gcs_server", "raylet"):
             for process in cluster.head_node.all_processes[kind]:
                 os.kill(process.process.pid, signal.SIGKILL)

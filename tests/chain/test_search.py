@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -11,6 +9,7 @@ import pytest
 from harness.config.expansion.expand import UNTRAINED, expand
 from harness.tracking.record import Runs
 from tests.support.checkout import Checkout
+from tests.support.processes import Child
 
 SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "6", "--seeds", "1")
 
@@ -32,10 +31,8 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert undisturbed.harness(*SEARCH, "--name", "mine").returncode == 0
     runs = Runs(checkout.home / "runs")
     for finished in (1, 2):
-        with subprocess.Popen(**checkout.command(*SEARCH, "--name", "mine")) as driver:
-            while len(ended(runs)) < finished:
-                assert driver.poll() is None
-                time.sleep(0.1)
+        with Child(**checkout.command(*SEARCH, "--name", "mine")) as driver:
+            driver.until(lambda least=finished: len(ended(runs)) >= least)
             driver.kill()
     before = ended(runs)
     assert checkout.harness(*SEARCH, "--name", "mine").returncode == 0

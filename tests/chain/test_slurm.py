@@ -5,10 +5,8 @@ from __future__ import annotations
 import csv
 import os
 import signal
-import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -19,14 +17,6 @@ from tests.support.checkout import CELLS, Checkout
 from tests.support.programs.slurm import Slurm, end_all_with, processes_with
 
 SCRIPT = "shared.sbatch"
-
-
-def until(happens: Callable[[], object], job: subprocess.Popen[str], seconds: float = 120) -> None:
-    ends = time.monotonic() + seconds
-    while not happens():
-        assert job.poll() is None, job.communicate()
-        assert time.monotonic() < ends, "the awaited state was not reached in time"
-        time.sleep(0.05)
 
 
 @pytest.fixture
@@ -61,7 +51,7 @@ def test_a_stopped_job_is_requeued_and_completes_the_table(slurm: Slurm, tmp_pat
         return [path for path in checkout.home.glob("runs/*/attempt-*/spool.jsonl") if path.stat().st_size]
 
     first = slurm.sbatch(SCRIPT, "table5b", "SEEDS=1", **told)
-    until(begun, first)
+    first.until(begun)
     assert (logs / "token").stat().st_mode & 0o077 == 0, "other users on the nodes must not be able to read the token"
     first.send_signal(signal.SIGTERM)
     said, _ = first.communicate()

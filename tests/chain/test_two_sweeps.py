@@ -12,6 +12,7 @@ from harness.launch.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, read_spec, write_spec
 from tests.support.checkout import Checkout
+from tests.support.processes import Child
 from tests.support.stress.sweep_faults import COMMAND, ISOLATED
 
 pytestmark = [pytest.mark.long, pytest.mark.ray, pytest.mark.timeout(1200)]
@@ -27,9 +28,9 @@ def test_two_simultaneous_sweeps(isolation: tuple[str, ...], tmp_path: Path) -> 
     checkout.harness("prepare", "digits")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     told = checkout.command(*COMMAND)
-    both = [subprocess.Popen(**{**told, "args": [*before, *told["args"]]}, **pipes) for before in ((), isolation)]
-    said = [process.communicate() for process in both]
-    assert [process.returncode for process in both] == [0, 0], said
+    with Child(**told, **pipes) as one, Child(**{**told, "args": [*isolation, *told["args"]]}, **pipes) as other:
+        said = [one.communicate(), other.communicate()]
+    assert [one.returncode, other.returncode] == [0, 0], said
     tables = [out[out.index("**Table 5b.**") : out.index("written:")] for out, _ in said]
     assert tables[0] == tables[1]
     runs, alone = Runs(checkout.home / "runs"), Runs(checkout.home.parent / "alone")

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.parsing.declarations import project_root
+from tests.support.processes import Child
 from tests.support.programs.slurm import Slurm, end_all_with, processes_with, write_program
 
 SCRIPTS = ("shared.sbatch", "exclusive.sbatch")
@@ -77,7 +77,7 @@ class Submitted:
         for name, program in {"harness": HARNESS, "ray": RAY, "python": PYTHON}.items():
             write_program(self.root / ".venv" / "bin" / name, program)
 
-    def start(self, script: str, *words: str, **variables: str) -> subprocess.Popen[str]:
+    def start(self, script: str, *words: str, **variables: str) -> Child:
         kept = {"HARNESS_HOME": str(self.home), "HARNESS_SCRATCH": str(self.home / "scratch")}
         return self.slurm.sbatch(script, *words, job=JOB, root=self.root, **kept | variables)
 

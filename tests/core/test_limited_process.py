@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -15,6 +14,7 @@ from harness.core.errors import DataError, UserError
 from harness.core.file_io import process_exists
 from harness.core.limited_process import GROWTH, ROOM, room_for, run_limited
 from tests.support import python_path
+from tests.support.processes import Child
 
 ROOM_HERE = 200_000_000
 
@@ -79,10 +79,8 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
         "from tests.core.test_limited_process import wait_for_ever\n"
         f"if __name__ == '__main__':\n    run_limited(wait_for_ever, Path({str(told)!r}), room=10**9, files='x')\n"
     )
-    with subprocess.Popen([sys.executable, script], env=os.environ | python_path(os.getcwd())) as parent:
-        while not (told.exists() and told.read_text()):
-            assert parent.poll() is None
-            time.sleep(0.05)
+    with Child([sys.executable, script], env=os.environ | python_path(os.getcwd())) as parent:
+        parent.until(lambda: told.exists() and told.read_text())
         parent.kill()
     while process_exists(int(told.read_text())):
         time.sleep(0.05)

@@ -11,13 +11,14 @@ from contextlib import suppress
 import pytest
 
 from harness.launch import stop_signals
+from tests.support.processes import Child
 
 DEAF = "hashlib.pbkdf2_hmac('sha256', b'', b'', 500_000_000)"  # C code that handles no signals for minutes
 LOOKING = "[time.sleep(0.01) for _ in iter(held.given, True)]"
 BUSY = "while True: time.sleep(0.01)"
 
 
-def begun(work: str, patience_seconds: float = 600.0, echo_seconds: float = 0.5) -> subprocess.Popen[str]:
+def begun(work: str, patience_seconds: float = 600.0, echo_seconds: float = 0.5) -> Child:
     """Start a process that works while it listens for signals."""
     program = f"""
 import hashlib, time
@@ -30,7 +31,7 @@ print("ended by itself", flush=True)
 raise SystemExit(held.exit_code)
 """
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    process = subprocess.Popen([sys.executable, "-c", program], text=True, **pipes)  # type: ignore[call-overload]
+    process = Child([sys.executable, "-c", program], text=True, **pipes)
     assert process.stdout is not None
     assert process.stdout.readline() == "working\n"
     return process

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -27,6 +26,7 @@ from harness.launch.execution.run import execute
 from harness.launch.execution.standalone import train
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FEATURES, Record, Runs, write_spec
+from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import spec_of
 
 pytestmark = pytest.mark.timeout(180)
@@ -107,11 +107,6 @@ def test_an_encoder_with_nan_weights_has_diverged(runs: Runs, place: RunContext,
     assert record.results == {}
 
 
-def _started(spec: Path, home: Path, data: Path) -> subprocess.Popen[bytes]:
-    command = [sys.executable, "-m", "harness", "train", str(spec), "--home", str(home), "--data", str(data)]
-    return subprocess.Popen(command, stdout=subprocess.DEVNULL)
-
-
 @pytest.mark.slow
 def test_a_killed_evaluation_resumes(runs: Runs, place: RunContext, data: Path, tmp_path: Path) -> None:
     """Check that `harness train`, killed while it fits classifiers and started again, ends with the same results."""
@@ -121,14 +116,11 @@ def test_a_killed_evaluation_resumes(runs: Runs, place: RunContext, data: Path, 
     file.write_text(json.dumps(plain(spec)))
     write_spec(Runs(home / "runs"), SUBJECT)
     begun = Runs(home / "runs")
-    process = _started(file, home, data)
-    deadline = time.monotonic() + 90
-    while len(MetricLog(begun.folder(undisturbed.key) / "spool.jsonl").read()) < 3:
-        assert process.poll() is None
-        assert time.monotonic() < deadline
-        time.sleep(0.002)
-    os.kill(process.pid, signal.SIGKILL)
-    assert process.wait() == -signal.SIGKILL
+    command = [sys.executable, "-m", "harness", "train", str(file), "--home", str(home), "--data", str(data)]
+    with Child(command, stdout=subprocess.DEVNULL) as process:
+        process.until(lambda: len(MetricLog(begun.folder(undisturbed.key) / "spool.jsonl").read()) >= 3, every_s=0.002)
+        process.kill()
+    assert process.returncode == -signal.SIGKILL
     assert not (begun.folder(undisturbed.key) / "selection.json").exists()
     assert getattr(begun.read(undisturbed.key), "state", None) == "running"
     assert train(file, "cpu", 1, home, data) == 0

@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -26,6 +25,7 @@ from harness.launch.planning.plan import status
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, write_spec
 from harness.training.loop import Stopped
+from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks
 
 Tiny = tuple[Pretrain, Linear]
@@ -49,10 +49,8 @@ def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> 
     words = ["train", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
     command = [sys.executable, "-m", "harness", *words]
 
-    with subprocess.Popen(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        while len(curve(runs.folder(key))) < SEEN:
-            assert process.poll() is None, process.communicate()
-            time.sleep(0.02)
+    with Child(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.until(lambda: len(curve(runs.folder(key))) >= SEEN, every_s=0.02)
         process.send_signal(signal.SIGTERM)
         _, said = process.communicate(timeout=60)
     assert process.returncode == 143, said

@@ -18,6 +18,7 @@ from harness.launch.execution.run_observer import RunProgress
 from harness.tracking.attempt import Attempt
 from harness.tracking.lease import LEASE, Owner, _began, write_lease
 from harness.tracking.record import Runs
+from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")
 from harness.launch.ray_cluster import joined, kill_process
@@ -55,7 +56,7 @@ def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[s
 
 def test_a_frozen_process_can_be_killed() -> None:
     """Check that a process that was stopped is killed, and that a later process with the same id is not."""
-    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
+    with Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)
         Owner("here", process.pid, "1", process_space()).kill()
         Owner("here", process.pid, _began(process.pid), "another machine").kill()
@@ -106,10 +107,7 @@ def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.Monkey
 @pytest.mark.long
 def test_ray_ends_a_frozen_process_on_its_node() -> None:
     """Check that the node that a lease names ends a process that was stopped and is never continued."""
-    with joined(None), subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
-        try:
-            process.send_signal(signal.SIGSTOP)
-            kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
-            assert process.wait(60) == -signal.SIGKILL
-        finally:
-            process.kill()
+    with joined(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
+        process.send_signal(signal.SIGSTOP)
+        kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
+        assert process.wait(60) == -signal.SIGKILL

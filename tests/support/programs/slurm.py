@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.processes import Child
+
 # The fake srun executes its command once per node and exits with the highest exit code. It passes signals from scancel
 # on to all processes.
 SRUN = """
@@ -87,11 +89,11 @@ class Slurm:
             "SLURM_CPUS_PER_TASK": "1",
         }
 
-    def sbatch(self, script: str, *words: str, job: int, root: Path, **variables: str) -> subprocess.Popen[str]:
+    def sbatch(self, script: str, *words: str, job: int, root: Path, **variables: str) -> Child:
         """Start a copy of the batch script in the folder from which it was submitted, as slurmd does."""
         copy = self.folder / f"job{job}"
         copy.write_text((root / "cluster" / "slurm" / script).read_text())
-        return subprocess.Popen(
+        return Child(
             ["bash", copy, *words],
             cwd=root,
             env=variables | self.variables(job) | {"SLURM_SUBMIT_DIR": str(root)},
