@@ -49,7 +49,7 @@ def test_first_updates_equal_plain_torch(task: Supervised, digits: Dataset) -> N
         optimizer.step()
         commit([network])
         task.update(step, batch)
-        assert task.diagnose()["loss"] == pytest.approx(float(sum(losses)) / 2, rel=1e-12)
+        assert task.diagnose()["loss"] == pytest.approx(sum(loss.item() for loss in losses) / 2, rel=1e-12)
     ours = task.state.network.state_dict()
     for name, value in network.state_dict().items():
         torch.testing.assert_close(ours[name], value, rtol=1e-10, atol=1e-12, msg=lambda text, name=name: name + text)
