@@ -39,7 +39,9 @@ for _name, _value in SETTINGS.items():
 import ray  # noqa: E402  # reads the environment variables above
 from ray._private import ray_constants  # noqa: E402
 from ray._private.utils import read_ray_address  # noqa: E402
+from ray.core.generated.gcs_pb2 import PlacementGroupTableData  # noqa: E402
 from ray.exceptions import GetTimeoutError, RayError, RayTaskError  # noqa: E402
+from ray.util.placement_group import PlacementGroup, remove_placement_group  # noqa: E402
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy  # noqa: E402
 
 import harness  # noqa: E402
@@ -325,6 +327,22 @@ def kill_process(owner: Owner) -> None:
     for node in ray.nodes():
         if node["Alive"] and node["NodeManagerHostname"] == owner.host:
             kill.options(scheduling_strategy=_on(node["NodeID"])).remote(owner)
+
+
+def release_abandoned() -> None:
+    """Release the CPUs and GPUs that processes of this sweep had reserved before they died.
+
+    Ray keeps such reservations (placement groups) until the sweep ends, and moves those of a lost node to the next free
+    node. Ray Train releases them only if Ray's dashboard is running.
+    """
+    job = ray.get_runtime_context().get_job_id()
+    table = ray._private.state.state._connect_and_get_accessor().get_placement_group_table()
+    for group in map(PlacementGroupTableData.FromString, table):
+        creator = ray.ActorID(group.creator_actor_id)  # nil if the sweep itself has made the reservation
+        if group.state == group.REMOVED or group.creator_job_id.hex() != job or creator.is_nil():
+            continue
+        if ray._private.state.actors(creator.hex()).get("State") == "DEAD":
+            remove_placement_group(PlacementGroup(ray.PlacementGroupID(group.placement_group_id)))
 
 
 def _dies(node: str) -> bool:

@@ -19,7 +19,7 @@ from ray.tune import Callback
 
 from harness.launch.execution.run_observer import read_progress
 from harness.launch.live_view import duration, patience_s
-from harness.launch.ray_cluster import kill_process
+from harness.launch.ray_cluster import kill_process, release_abandoned
 from harness.tracking.attempt import fail
 from harness.tracking.lease import Owner, last_beat, read_owner
 from harness.tracking.record import RecordError, Runs
@@ -178,6 +178,20 @@ class Noting(Callback):
         if isinstance(cause := _cause(error), UnsuitableError):
             self._refuse(cause.node)
         self._attempts.note(trial.config["key"], error)
+
+
+class AbandonedPlaces(Callback):
+    """Regularly releases the places of runs that have died, so that their next attempts can use these places."""
+
+    EVERY_SECONDS = 15.0
+
+    def __init__(self) -> None:
+        self._looked = time.monotonic()
+
+    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
+        if time.monotonic() - self._looked >= self.EVERY_SECONDS:
+            release_abandoned()
+            self._looked = time.monotonic()
 
 
 def _cause(error: BaseException) -> BaseException:

@@ -85,7 +85,7 @@ def sweep(
         # These imports load the rest of Ray, which takes seconds, so they are postponed until Ray is needed.
         from harness.launch.scheduling.capacity import check_fits, choices, demands  # noqa: PLC0415
         from harness.launch.scheduling.early_stopping import searches_of  # noqa: PLC0415
-        from harness.launch.scheduling.retries import Attempts, HangingRuns, Noting  # noqa: PLC0415
+        from harness.launch.scheduling.retries import AbandonedPlaces, Attempts, HangingRuns, Noting  # noqa: PLC0415
         from harness.launch.scheduling.scheduler import Scheduler  # noqa: PLC0415
 
         gpus = gpus_of(nodes)
@@ -124,7 +124,7 @@ def sweep(
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSED_SILENCE_S, checkpoint_seconds=0.0)
             noting = Noting(attempts, scheduler.trial_started, partial(refuse, stop))
-            _tune(scheduler, [noting, HangingRuns(site.runs, say)], context, scratch)
+            _tune(scheduler, [noting, HangingRuns(site.runs, say), AbandonedPlaces()], context, scratch)
         ended = time.monotonic()
         shutdown.check()
     if not scheduler.complete:

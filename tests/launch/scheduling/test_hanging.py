@@ -7,9 +7,11 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -111,3 +113,29 @@ def test_ray_ends_a_frozen_process_on_its_node() -> None:
         process.send_signal(signal.SIGSTOP)
         kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
         assert process.wait(60) == -signal.SIGKILL
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+def test_the_places_of_a_dead_process_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a dead process, such as the controller of Ray Train, loses its places, and that others keep theirs."""
+    import ray  # noqa: PLC0415  # the harness must import Ray first, with its settings
+
+    def reserve() -> Any:
+        return ray.util.placement_group([{"CPU": 0.25}])
+
+    @ray.remote(num_cpus=0)
+    class Controller:
+        def start(self) -> Any:
+            return reserve()
+
+    monkeypatch.setattr(retries.AbandonedPlaces, "EVERY_SECONDS", 0.0)
+    with joined(None):
+        dead, alive = Controller.remote(), Controller.remote()
+        groups = [*ray.get([dead.start.remote(), alive.start.remote()]), reserve()]
+        assert all(group.wait(120) for group in groups)
+        ray.kill(dead)
+        while ray.util.placement_group_table(groups[0])["state"] != "REMOVED":
+            retries.AbandonedPlaces().on_step_begin(0, [])
+            time.sleep(0.05)
+        assert [ray.util.placement_group_table(group)["state"] for group in groups[1:]] == ["CREATED", "CREATED"]
