@@ -2,6 +2,8 @@
 
 import os
 import shutil
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 CHECKOUT = Path(__file__).parents[2]
@@ -23,3 +25,15 @@ def copy_declarations(root: Path) -> None:
     """Copy experiments/ and tables/, without built tables, into a temporary checkout."""
     for folder in ("experiments", "tables"):
         shutil.copytree(CHECKOUT / folder, root / folder, ignore=shutil.ignore_patterns("built"))
+
+
+def small_disk(folder: Path, megabytes: int) -> Iterator[Path]:
+    """Mount a small file system for a fixture, and unmount it afterwards."""
+    import pytest  # noqa: PLC0415  # processes without pytest import this package too
+
+    folder.mkdir()
+    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "tmpfs", str(folder)], check=False)
+    if mounted.returncode != 0:
+        pytest.skip("only root may mount a small file system")
+    yield folder
+    subprocess.run(["umount", str(folder)], check=True)

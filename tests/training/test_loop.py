@@ -21,6 +21,7 @@ from harness.training.pretraining import Pretraining, pretraining_task
 from harness.training.process_group import Ranks
 from harness.training.supervised import Supervised
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain, supervised
+from tests.support.runs.task_checks import same
 
 CPU = torch.device("cpu")
 UPDATES = 5  # the tests end real pretrainings after this number of updates
@@ -288,17 +289,6 @@ def undisturbed(
 ) -> Callable[[Pretrain], Pretraining | Supervised]:
     """Return a function that trains each spec without interruption, and only once for all tests."""
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
-
-
-def same(a: Any, b: Any) -> bool:
-    """Return whether two values are equal; tensors inside these values must be equal bit for bit."""
-    if isinstance(a, torch.Tensor):
-        return torch.equal(a, b)
-    if isinstance(a, dict):
-        return a.keys() == b.keys() and all(same(a[key], b[key]) for key in a)
-    if isinstance(a, list | tuple):
-        return len(a) == len(b) and all(same(x, y) for x, y in zip(a, b, strict=True))
-    return bool(a == b)
 
 
 @pytest.mark.parametrize(

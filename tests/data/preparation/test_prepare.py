@@ -27,6 +27,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.catalogue import CATALOGUE, Entry
 from harness.data.storage.prepared_dataset import hash_of, open_dataset
 from harness.data.storage.source import Image, Source
+from tests.support import small_disk
 
 FACTS = Facts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")
 SPLITS = {"train": [0, 2, 3, 5, 7, 8], "valid": [1, 6], "test": [4, 9, 10, 12]}  # image 11 is in no split
@@ -394,13 +395,7 @@ def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monke
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Path]:
     """Mount a file system of 2 MB, which is too small for the digits dataset."""
-    folder = tmp_path / "small"
-    folder.mkdir()
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", str(folder)], check=False)
-    if mounted.returncode != 0:
-        pytest.skip("only root may mount a small file system")
-    yield folder
-    subprocess.run(["umount", str(folder)], check=True)
+    yield from small_disk(tmp_path / "small", megabytes=2)
 
 
 def test_a_full_disk(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:

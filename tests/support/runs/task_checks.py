@@ -84,3 +84,14 @@ def _in_float64(
 ) -> dict[str, Any]:
     torch.set_default_dtype(torch.float64)
     return work(*given, folder / "two")
+
+
+def same(a: Any, b: Any) -> bool:
+    """Return whether two values are equal; tensors inside these values must be equal bit for bit."""
+    if isinstance(a, torch.Tensor):
+        return torch.equal(a, b)
+    if isinstance(a, dict):
+        return a.keys() == b.keys() and all(same(a[key], b[key]) for key in a)
+    if isinstance(a, list | tuple):
+        return len(a) == len(b) and all(same(x, y) for x, y in zip(a, b, strict=True))
+    return bool(a == b)

@@ -31,6 +31,7 @@ from harness.tracking.attempt import begin
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, Runs, write_spec
 from tests.support.ranks import on_two_ranks
+from tests.support.runs.task_checks import same
 
 pytestmark = pytest.mark.usefixtures("kept_checkpoints")
 UPDATES, BATCH = 17, 64
@@ -101,17 +102,6 @@ def spooled(runs: Runs, key: str) -> list[tuple[int, dict[str, float]]]:
 def layers(runs: Runs, key: str) -> Any:
     """Return the contents of a run's last checkpoint."""
     return torch.load(max((runs.folder(key) / "checkpoints").iterdir()), weights_only=True)
-
-
-def same(a: Any, b: Any) -> bool:
-    """Return whether two values are equal; tensors inside these values must be equal bit for bit."""
-    if isinstance(a, torch.Tensor):
-        return torch.equal(a, b)
-    if isinstance(a, dict):
-        return a.keys() == b.keys() and all(same(a[key], b[key]) for key in a)
-    if isinstance(a, list | tuple):
-        return len(a) == len(b) and all(same(x, y) for x, y in zip(a, b, strict=True))
-    return bool(a == b)
 
 
 def check(runs: Runs, spec: Linear, alone: Callable[[Linear], Record | None]) -> None:

@@ -20,6 +20,7 @@ from harness.launch.execution.run_observer import RunObserver
 from harness.launch.site import check_writable, read_site
 from harness.tracking.record import Record, Runs, write_spec
 from harness.training.checkpoint import Checkpoints
+from tests.support import small_disk
 
 Tiny = tuple[Pretrain, Linear]
 
@@ -27,13 +28,7 @@ Tiny = tuple[Pretrain, Linear]
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Path]:
     """Mount a file system of 6 MB."""
-    folder = tmp_path / "small"
-    folder.mkdir()
-    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=6m", "tmpfs", str(folder)], check=False)
-    if mounted.returncode != 0:
-        pytest.skip("only root may mount a small file system")
-    yield folder
-    subprocess.run(["umount", str(folder)], check=True)
+    yield from small_disk(tmp_path / "small", megabytes=6)
 
 
 def fill(folder: Path) -> None:
