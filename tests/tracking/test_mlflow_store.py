@@ -307,8 +307,11 @@ def test_a_file_that_is_no_database(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         MlflowStore(f"sqlite:///{tmp_path / 'mlflow.db'}").find([KEY])
 
 
-def test_a_read_only_database(record: Make, store: MlflowStore, uri: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_only_database(
+    record: Make, store: MlflowStore, uri: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that a read-only database is reported with the database's own reason."""
+    monkeypatch.chdir(tmp_path)  # MLflow takes `file:/...` for a relative path and creates its folders
     store.put(record("7" * 16), [], "1", {})
     monkeypatch.setattr(utils, "MAX_RETRY_COUNT", 1)
     locked = MlflowStore(f"sqlite:///file:{uri.removeprefix('sqlite:///')}?mode=ro&uri=true")
