@@ -42,7 +42,7 @@ def test_runs_that_fit_on_no_node_are_reported(plan: Plan, here: Site) -> None:
     assert (room(plan, here, has).state, room(plan, here, has).found) == ("ok", "every run fits: 1 x (1 CPU, 0 GPU)")
     found = room(plan, replace(here, threads=64), has)
     assert (found.state, found.remedy) == ("fail", "lower HARNESS_WORKERS or HARNESS_THREADS")
-    assert "1 workers of 64 CPU each, but Ray's nodes have 2 CPU: room for 0" in found.found
+    assert "1 worker of 64 CPU, but Ray's nodes have 2 CPU: room for 0" in found.found
     assert room(plan, here, [{"CPU": 8.0, "GPU": 4.0}]).found == "every run fits: 1 x (1 CPU, 0.25 GPU)"
 
 

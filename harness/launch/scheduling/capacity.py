@@ -206,7 +206,8 @@ def check_fits(nodes: Sequence[Resources], demands: Iterable[Demand]) -> None:
 def describe_demand(demand: Demand) -> str:
     """Describe in words which resources a run needs."""
     gpu = f" and {demand.gpu:g} GPU" if demand.gpu else ""
-    return f"{demand.workers} workers of {demand.cpus:g} CPU{gpu} each"
+    needs = f"{demand.cpus:g} CPU{gpu}"
+    return f"{demand.workers} workers of {needs} each" if demand.workers > 1 else f"1 worker of {needs}"
 
 
 def _grains(amount: float) -> int:
