@@ -124,7 +124,9 @@ def sweep(
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSED_SILENCE_S, checkpoint_seconds=0.0)
             noting = Noting(attempts, scheduler.trial_started, partial(refuse, stop))
-            _tune(scheduler, [noting, HangingRuns(site.runs, say), AbandonedPlaces()], context, scratch)
+            # Only Ray Train abandons places, and looking for them reads the reservations of all runs so far.
+            releasing = [AbandonedPlaces()] if any(demand.workers > 1 for demand in demand_of.values()) else []
+            _tune(scheduler, [noting, HangingRuns(site.runs, say), *releasing], context, scratch)
         ended = time.monotonic()
         shutdown.check()
     if not scheduler.complete:
