@@ -112,6 +112,14 @@ def raylet(node: Any) -> int:
     return pid
 
 
+def controller(cluster: Cluster) -> psutil.Process:
+    """Return the process of Ray Train's controller, if the cluster executes one run with several workers."""
+    started = {child.pid for node in cluster.list_all_nodes() for child in psutil.Process(raylet(node)).children(True)}
+    processes = (one for one in psutil.process_iter(["cmdline"]) if one.pid in started)
+    (found,) = (one for one in processes if "TrainController" in " ".join(one.info["cmdline"] or ()))
+    return found
+
+
 def seem_elsewhere(checkout: Checkout, dead: set[int]) -> set[str]:
     """Change the leases of dead processes as if the processes had run on another host; return the keys of their runs.
 
@@ -227,6 +235,26 @@ def rank_main(_rank: int, keys: list[str], place: RunContext) -> None:
     """Execute the runs with these keys, as one of the two ranks that share each run."""
     for key in keys:
         execute(key, place)
+
+
+@pytest.mark.long
+def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> None:
+    """Check that a run gets back the CPUs that Ray Train's dead controller had reserved; the cluster has no others."""
+    checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
+    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
+    command = checkout.command(*COMMAND, **reaching(nodes), HARNESS_WORKERS="2")
+    try:
+        nodes.add_node(num_cpus=2)
+        with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as driver:
+            (key,) = driver.until(lambda: owners(checkout))
+            controller(nodes).kill()
+            said, complaint = driver.communicate()
+    finally:
+        nodes.shutdown()
+    assert driver.returncode == 0, said + complaint
+    runs = Runs(checkout.home / "runs")
+    assert key in records(runs)
+    assert {line["fault"] for line in _lines(runs.base(key) / "attempts.jsonl")} == {"node or worker"}
 
 
 @pytest.mark.long

@@ -12,7 +12,8 @@ STARTUP = CHECKOUT / "tests" / "support" / "startup"
 # By default, Ray gives its workers low priority, so that a sweep would make no progress while other tests compute. It
 # also starts processes in advance, which no test uses.
 FAIR_RAY = {"RAY_worker_niceness": "0", "RAY_prestart_worker_first_driver": "0"}
-# The dashboard of a Ray cluster starts Python processes of its own, and no test uses it.
+# The dashboard of a Ray cluster starts Python processes of its own, and the harness must work without it: neither the
+# SLURM scripts nor a local Ray start it.
 RAY_HEAD = {"num_cpus": 0, "include_dashboard": False}
 
 
