@@ -263,6 +263,16 @@ def test_parquet_files_that_are_refused(columns: dict[str, list[Any]], words: st
         read_own([str(tmp_path / "*.arrow")], silent)
 
 
+@pytest.mark.parametrize("column", [b"label", b"bytes"])
+def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path) -> None:
+    """Check that a column name that is not valid UTF-8 is reported as damage; pyarrow has no own error for this."""
+    file = tmp_path / "train.parquet"
+    pq.write_table(pa.table({"image": [{"bytes": b"x"}], "label": [0]}), file, store_schema=False)
+    file.write_bytes(file.read_bytes().replace(column, b"\x9f" + column[1:]))
+    with pytest.raises(DataError, match=r"train\.parquet is damaged"):
+        read_own([str(file)], silent)
+
+
 TABLE = """
 table: "mine"
 question: How good are features of own images?

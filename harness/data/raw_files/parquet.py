@@ -21,6 +21,7 @@ from harness.data.storage.source import SPLITS
 # names that the columns of images and of labels may have
 IMAGES, LABELS = ("image", "img"), ("label", "labels", "fine_label")
 KEPT = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
+DAMAGE = (pa.ArrowException, OSError, UnicodeDecodeError)  # pyarrow raises the last for a damaged column name
 
 
 class Rows:
@@ -80,7 +81,7 @@ class Rows:
             table.validate(full=True)  # finds text that is not valid UTF-8
         except pa.ArrowMemoryError as error:
             raise MemoryError(str(file)) from error
-        except (pa.ArrowException, OSError) as error:
+        except DAMAGE as error:
             raise self._wrong(f"{file} is damaged or incomplete ({first_line(error)})") from error
         for group in range(opened.num_row_groups):
             self._groups.append((opened.metadata, file, group))
@@ -116,7 +117,7 @@ class Rows:
             return opened.read_row_group(group, columns=[content], use_threads=False).column(0)
         except pa.ArrowMemoryError as error:
             raise MemoryError(str(file)) from error
-        except (pa.ArrowException, OSError) as error:
+        except DAMAGE as error:
             raise self._wrong(f"{file} is damaged or incomplete ({first_line(error)})") from error
 
 
