@@ -24,6 +24,7 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.loading.loader import Loader
 from harness.data.preparation.prepare import prepare_own
 from harness.data.preparation.verify import check
+from harness.data.raw_files.parquet import Rows
 from harness.data.raw_files.synthetic import jpeg, picture, png, put
 from harness.data.readers.own import read_own
 from harness.data.storage.beton import Beton
@@ -271,6 +272,23 @@ def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path
     file.write_bytes(file.read_bytes().replace(column, b"\x9f" + column[1:]))
     with pytest.raises(DataError, match=r"train\.parquet is damaged"):
         read_own([str(file)], silent)
+
+
+@pytest.mark.parametrize("claimed", [6, 8])
+def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_path: Path) -> None:
+    """Change each number 7 in a file of 7 rows; check that the file is refused or that all images keep their labels."""
+    file, refused = tmp_path / "train.parquet", 0
+    pq.write_table(pa.table({"image": [{"bytes": bytes([row])} for row in range(7)], "label": range(7)}), file)
+    whole = file.read_bytes()
+    for place in (place for place, byte in enumerate(whole) if byte == 2 * 7):  # parquet stores a count n as 2n
+        file.write_bytes(whole[:place] + bytes([2 * claimed]) + whole[place + 1 :])
+        try:
+            rows = Rows([file, file], 100, DataError)
+            labels = [label for column in rows.columns for label in column.to_pylist()]
+            assert [rows.bytes(row)[0] for row in range(len(labels))] == labels
+        except DataError:
+            refused += 1
+    assert refused > 0
 
 
 TABLE = """

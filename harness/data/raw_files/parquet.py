@@ -83,9 +83,11 @@ class Rows:
             raise MemoryError(str(file)) from error
         except DAMAGE as error:
             raise self._wrong(f"{file} is damaged or incomplete ({first_line(error)})") from error
-        for group in range(opened.num_row_groups):
+        sizes = [opened.metadata.row_group(group).num_rows for group in range(opened.num_row_groups)]
+        self._check_count(file, len(table), sum(sizes))
+        for group, size in enumerate(sizes):
             self._groups.append((opened.metadata, file, group))
-            self._starts.append(self._starts[-1] + opened.metadata.row_group(group).num_rows)
+            self._starts.append(self._starts[-1] + size)
         paths = table[image].to_pylist() if image in table.column_names else [None] * len(table)
         self.paths += [(each or {}).get("path") or "" for each in paths]
         self.class_names = self.class_names or _class_names(opened.schema_arrow, label)
@@ -114,11 +116,18 @@ class Rows:
         try:
             opened = pq.ParquetFile(file, metadata=metadata)
             content = _content(opened.schema_arrow)
-            return opened.read_row_group(group, columns=[content], use_threads=False).column(0)
+            images = opened.read_row_group(group, columns=[content], use_threads=False).column(0)
         except pa.ArrowMemoryError as error:
             raise MemoryError(str(file)) from error
         except DAMAGE as error:
             raise self._wrong(f"{file} is damaged or incomplete ({first_line(error)})") from error
+        self._check_count(file, len(images), metadata.row_group(group).num_rows)
+        return images
+
+    def _check_count(self, file: Path, found: int, declared: int) -> None:
+        """Refuse a file with a wrong count of rows; pyarrow accepts it, and images would get the labels of others."""
+        if found != declared:
+            raise self._wrong(f"{file} is damaged or incomplete ({found} rows instead of {declared})")
 
 
 class Shards(Rows):
