@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 
@@ -21,7 +22,6 @@ from harness.data.storage.source import SPLITS
 # names that the columns of images and of labels may have
 IMAGES, LABELS = ("image", "img"), ("label", "labels", "fine_label")
 KEPT = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
-DAMAGE = (pa.ArrowException, OSError, UnicodeDecodeError)  # pyarrow raises the last for a damaged column name
 
 
 class Rows:
@@ -69,7 +69,7 @@ class Rows:
 
     def _index(self, file: Path) -> pa.ChunkedArray:
         """Record the row groups and image paths of a file, and return its labels."""
-        try:
+        with self._reading(file):
             opened = pq.ParquetFile(file)
             content, label = _content(opened.schema_arrow), _column(opened.schema_arrow.names, LABELS)
             if content is None or label is None:
@@ -79,10 +79,6 @@ class Rows:
             image = content.removesuffix(".bytes")
             table = opened.read(columns=[f"{image}.path", label])
             table.validate(full=True)  # finds text that is not valid UTF-8
-        except pa.ArrowMemoryError as error:
-            raise MemoryError(str(file)) from error
-        except DAMAGE as error:
-            raise self._wrong(f"{file} is damaged or incomplete ({first_line(error)})") from error
         sizes = [opened.metadata.row_group(group).num_rows for group in range(opened.num_row_groups)]
         self._check_count(file, len(table), sum(sizes))
         for group, size in enumerate(sizes):
@@ -113,21 +109,30 @@ class Rows:
 
     def _read(self, number: int) -> pa.ChunkedArray:
         metadata, file, group = self._groups[number]
-        try:
+        with self._reading(file):
             opened = pq.ParquetFile(file, metadata=metadata)
             content = _content(opened.schema_arrow)
             images = opened.read_row_group(group, columns=[content], use_threads=False).column(0)
-        except pa.ArrowMemoryError as error:
-            raise MemoryError(str(file)) from error
-        except DAMAGE as error:
-            raise self._wrong(f"{file} is damaged or incomplete ({first_line(error)})") from error
         self._check_count(file, len(images), metadata.row_group(group).num_rows)
         return images
 
     def _check_count(self, file: Path, found: int, declared: int) -> None:
         """Refuse a file with a wrong count of rows; pyarrow accepts it, and images would get the labels of others."""
         if found != declared:
-            raise self._wrong(f"{file} is damaged or incomplete ({found} rows instead of {declared})")
+            raise self._damaged(file, f"{found} rows instead of {declared}")
+
+    @contextmanager
+    def _reading(self, file: Path) -> Iterator[None]:
+        """Turn the errors of pyarrow into errors that name the file."""
+        try:
+            yield
+        except pa.ArrowMemoryError as error:
+            raise MemoryError(str(file)) from error
+        except (pa.ArrowException, OSError, UnicodeDecodeError) as error:  # the last is for a damaged column name
+            raise self._damaged(file, first_line(error)) from error
+
+    def _damaged(self, file: Path, reason: str) -> DataError:
+        return self._wrong(f"{file} is damaged or incomplete ({reason})")
 
 
 class Shards(Rows):
