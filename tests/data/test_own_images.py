@@ -268,7 +268,7 @@ def test_parquet_files_that_are_refused(columns: dict[str, list[Any]], words: st
 def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path) -> None:
     """Check that a column name that is not valid UTF-8 is reported as damage; pyarrow has no own error for this."""
     file = tmp_path / "train.parquet"
-    pq.write_table(pa.table({"image": [{"bytes": b"x"}], "label": [0]}), file, store_schema=False)
+    shard(file, [{"bytes": b"x"}], [0])
     file.write_bytes(file.read_bytes().replace(column, b"\x9f" + column[1:]))
     with pytest.raises(DataError, match=r"train\.parquet is damaged"):
         read_own([str(file)], silent)
@@ -278,7 +278,7 @@ def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path
 def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_path: Path) -> None:
     """Change each number 7 in a file of 7 rows; check that the file is refused or that all images keep their labels."""
     file, refused = tmp_path / "train.parquet", 0
-    pq.write_table(pa.table({"image": [{"bytes": bytes([row])} for row in range(7)], "label": range(7)}), file)
+    shard(file, [{"bytes": bytes([row])} for row in range(7)], list(range(7)))
     whole = file.read_bytes()
     for place in (place for place, byte in enumerate(whole) if byte == 2 * 7):  # parquet stores a count n as 2n
         file.write_bytes(whole[:place] + bytes([2 * claimed]) + whole[place + 1 :])
