@@ -24,17 +24,17 @@ from pathlib import Path
 import torch
 from torch import Tensor
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.pretraining import RandomEncoder
+from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.evaluation.tasks.linear import LinearEvaluation
-from harness.kinds.linear import Linear
-from harness.launch.context import RunContext
-from harness.launch.execution.run import execute
+from harness.evaluation.linear import LinearEvaluation
+from harness.execution.context import RunContext
+from harness.execution.run import execute
 from harness.models.resnet import ResNet
+from harness.specs.linear import Linear
+from harness.specs.pretraining import RandomEncoder
 from harness.tracking.record import Runs, write_spec
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 FURTHEST, DEAREST, SHARED = 1e-5, 1.3, 0.8
 

@@ -19,12 +19,12 @@ import numpy as np
 from peers import TABLE_6
 from PIL import Image
 
-from harness.config.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.data.augmentation.augment import views
 from harness.data.augmentation.random_params import Draws, draw
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import shuffle
 from harness.data.storage.beton import Sample, write
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 BATCH, SIZE = 64, 32
 # the number of different images; the dataset contains each of them many times

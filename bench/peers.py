@@ -35,13 +35,13 @@ from torchvision import transforms as v1
 from torchvision.io import ImageReadMode, decode_jpeg
 from torchvision.transforms import InterpolationMode, v2
 
-from harness.config.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.config.specs.pretraining import View
 from harness.data.augmentation.augment import views
 from harness.data.augmentation.random_params import ASPECT, Draws, draw
 from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample as StoredSample
 from harness.data.storage.beton import write
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.pretraining import View
 
 ROOT = Path(__file__).resolve().parents[1]
 BATCH = 64

@@ -45,7 +45,7 @@ from sklearn.preprocessing import StandardScaler
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.evaluation.logistic.solver import fit_path
+from harness.evaluation.logistic_regression.solver import fit_path
 from harness.models.resnet import ResNet
 
 CLASSES, WIDTH, LATENT, IMAGES, HELD_OUT = 100, 2048, 512, 5000, 5000

@@ -18,12 +18,12 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from harness.commands.request import all_plans
-from harness.config.expansion.expand import declared_cells, expand
-from harness.config.expansion.members import Expansion
-from harness.config.parsing.declarations import profile_names, table_ids
-from harness.config.specs.run_key import plain
-from harness.launch.site import read_site
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import declared_cells, expand
+from harness.config.members import Expansion
+from harness.planning.site import read_site
 from harness.reporting.layouts.table_layout import read_layout
+from harness.specs.run_key import plain
 from harness.tracking.record import Record, Runs
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.sync import sync

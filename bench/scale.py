@@ -26,13 +26,13 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from harness.commands.run import _sweep
-from harness.config.expansion.expand import expand
+from harness.config.expand import expand
 from harness.core.parallel_map import cores
-from harness.launch.context import RunContext
-from harness.launch.machines import machine_named
-from harness.launch.planning.cost_model import Scale
-from harness.launch.planning.plan import Plan, make_plan
-from harness.launch.site import Site
+from harness.execution.context import RunContext
+from harness.planning.cost_model import Scale
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan, make_plan
+from harness.planning.site import Site
 from harness.tracking.record import Record, Runs
 
 LARGE = 512  # number of runs for which the starting time is predicted from the measurements
@@ -140,7 +140,7 @@ def plain_tune_fill_s(places: int) -> float:
     """Return how long Ray and Tune alone take until they execute `places` empty trials at once."""
     from ray import tune  # noqa: PLC0415  # takes seconds to import
 
-    from harness.launch.ray_cluster import joined  # noqa: PLC0415  # takes seconds to import
+    from harness.scheduling.ray_cluster import joined  # noqa: PLC0415  # takes seconds to import
 
     def trial(config: dict[str, str]) -> None:
         begun = Path(config["folder"])
@@ -162,14 +162,14 @@ def plain_tune_fill_s(places: int) -> float:
 
 def training_imports_cpu_s() -> float:
     """Return the CPU time for the imports of a real trial that the waiting trials leave out, above all torch."""
-    code = "import time, ray.tune; t = time.process_time(); import harness.launch.scheduling.trial; "
+    code = "import time, ray.tune; t = time.process_time(); import harness.scheduling.trial; "
     return float(subprocess.check_output([sys.executable, "-c", f"{code}print(time.process_time() - t)"]))
 
 
 def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
     """Execute a sweep, and then start it again with some more runs."""
-    from harness.launch import ray_cluster  # noqa: PLC0415  # takes seconds to import
-    from harness.launch.scheduling import sweep  # noqa: PLC0415  # takes seconds to import
+    from harness.scheduling import driver as sweep  # noqa: PLC0415  # takes seconds to import
+    from harness.scheduling import ray_cluster  # noqa: PLC0415  # takes seconds to import
 
     with (
         tempfile.TemporaryDirectory(prefix="bench-scale-") as folder,

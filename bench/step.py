@@ -36,21 +36,21 @@ from torch.profiler import ProfilerActivity, profile
 
 from bench.step_feed import COLOURS, with_feed
 from bench.step_peers import OTHERS, TAU, Step
-from harness.config.specs.pretraining import Precision, Pretrain
 from harness.core.devices import compiles_kernels, device_name
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import draw
 from harness.models import norm
 from harness.models.pass_cost import multiply_adds
-from harness.training.gpu.compiled_networks import compile_networks
-from harness.training.gpu.precision import prepare_device
-from harness.training.process_group import Ranks, _Exchange
+from harness.specs.pretraining import Precision, Pretrain
+from harness.training.compilation import compile_networks
+from harness.training.distributed import Ranks, _Exchange
+from harness.training.precision import prepare_device
 from harness.training.state import build_state
 from harness.training.step import Plan, group_loss, update
 from tests.support.runs.small_pretrainings import BYOL, VIEW, pretrain
 
 if TYPE_CHECKING:
-    from harness.launch.machines import Machine
+    from harness.planning.machines import Machine
 
 # for each encoder: the image size, and the hidden and output widths of projector and predictor
 PLACES = {
@@ -235,8 +235,8 @@ def busy_ms(step: Step, device: torch.device, steps: int = 10) -> float:
 def predicted(spec: Pretrain, device: torch.device) -> dict[str, float | None]:
     """Return the memory that an update needs, and the images/s that the device allows; None if unknown."""
     try:
-        from harness.launch.machines import machine_named, machine_reporting  # noqa: PLC0415  # imports PyYAML
-        from harness.launch.planning.cost_model import costs  # noqa: PLC0415
+        from harness.planning.cost_model import costs  # noqa: PLC0415
+        from harness.planning.machines import machine_named, machine_reporting  # noqa: PLC0415  # imports PyYAML
     except ModuleNotFoundError as error:
         print(f"bench/step.py: predictions are left out: {error}", file=sys.stderr)
         return {"memory_gb": None, "roofline_images_per_s": None}

@@ -42,13 +42,13 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map
 from torch.utils.flop_counter import flop_registry
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.pretraining import Pretrain
-from harness.launch.machines import Machine, machine_named
+from harness.config.expand import expand
 from harness.models.resnet import parameter_count
-from harness.optim.optimizers import build_optimizer
-from harness.training.gpu.compiled_networks import compile_networks
-from harness.training.process_group import Ranks
+from harness.planning.machines import Machine, machine_named
+from harness.specs.pretraining import Pretrain
+from harness.training.compilation import compile_networks
+from harness.training.distributed import Ranks
+from harness.training.optimizers import build_optimizer
 from harness.training.state import State, build_state
 from harness.training.step import Plan, update
 
@@ -302,7 +302,7 @@ def reckon(spec: Pretrain, *, compiled: bool = True) -> tuple[list[Kernel], int]
     if compiled:
         compile_networks(state, reckoning.backend())
     shape = (ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
-    with mode, mock.patch("harness.optim.optimizers.is_accelerator", return_value=True):
+    with mode, mock.patch("harness.training.optimizers.is_accelerator", return_value=True):
         views = [torch.empty(shape).contiguous(memory_format=torch.channels_last) for _ in range(2)]
         groups = [(views[0], views[1])] * ranks.plan.groups_per_rank
         update(state, plan, 0, groups, ranks)

@@ -14,16 +14,16 @@ import numpy as np
 import torch
 from PIL import Image
 
-from harness.config.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.config.specs.pretraining import Pretrain
 from harness.core.parallel_map import cores
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, draw
 from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample, write
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.pretraining import Pretrain
 from harness.training.batches import LookAhead
-from harness.training.gpu.compiled_networks import compile_networks
-from harness.training.process_group import Ranks
+from harness.training.compilation import compile_networks
+from harness.training.distributed import Ranks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.runs.small_pretrainings import VIEW

@@ -14,8 +14,8 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.nn.parallel import DistributedDataParallel
 
-from harness.config.specs.pretraining import Pretrain
-from harness.training.gpu.precision import networks_precision
+from harness.specs.pretraining import Pretrain
+from harness.training.precision import networks_precision
 
 ROOT = Path(__file__).resolve().parents[1]
 TAU, RATE = 0.99, 0.1

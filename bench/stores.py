@@ -18,8 +18,8 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from bench.peers import BATCH, Ours, measure
-from harness.config.specs.datasets import LONGEST_SIDES
 from harness.data.raw_files.images import LIMITED, encode
+from harness.specs.datasets import LONGEST_SIDES
 
 STORES = ("original", *(f"{LIMITED}{side}" for side in reversed(LONGEST_SIDES)))
 IMAGES = 12 * BATCH  # number of images in each round of measurements; all of them are kept in memory

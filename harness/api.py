@@ -16,12 +16,12 @@ from harness.commands.run import run
 from harness.commands.screen import warn
 from harness.commands.search import begin, find_best
 from harness.commands.sweep import composed, declare
-from harness.config.expansion.members import Expansion, Member
-from harness.config.specs.kinds import Subject, subject_of
-from harness.config.specs.pretraining import Pretrain
+from harness.config.members import Expansion, Member
 from harness.core.errors import ConfigError
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.reporting.tables.aggregate import SeedResult, build_table, collect
+from harness.specs.base import Subject, subject_of
+from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FINISHED, read_spec
 from harness.tracking.results import Live
@@ -29,7 +29,7 @@ from harness.tracking.store import MemoryStore
 from harness.tracking.sync import sync
 
 if TYPE_CHECKING:
-    from harness.launch.library.encoder import Encoder
+    from harness.evaluation.encoder import Encoder
 
 
 class SweepKeys(TypedDict, total=False):
@@ -204,8 +204,8 @@ def load_encoder(
         image_size: the height and width in pixels to which images are resized; by default, as in the pretraining.
 
     """
-    from harness.launch.execution import active_run  # noqa: PLC0415  # imports torch
-    from harness.launch.library.encoder import Encoder  # noqa: PLC0415  # imports torch
+    from harness.evaluation.encoder import Encoder  # noqa: PLC0415  # imports torch
+    from harness.execution import active_run  # noqa: PLC0415  # imports torch
 
     runs, address = read_site().runs, with_seed(address, seed)
     key = addressed_run(address, profile, runs)

@@ -18,7 +18,7 @@ from typing import NoReturn
 
 from harness import __version__
 from harness.core.errors import ConfigError, UserError, one_line
-from harness.launch.stop_signals import KEPT
+from harness.core.signals import KEPT
 
 _NAMES = "tables (table5b or 5b; table14 for all its parts), figures (figure3a; `figures` for all), or `tables` for all"
 _CELLS = "only these cells, such as byol or 'byol_*,simclr'; reports always include all cells"
@@ -354,7 +354,7 @@ def main(arguments: list[str] | None = None) -> int:
         parsed = _parser().parse_args(arguments)
         options = {name: value for name, value in vars(parsed).items() if name != "verb"}
         if parsed.verb == "train":  # `harness train` must work without PyYAML, Ray and MLflow
-            from harness.launch.execution.standalone import train  # noqa: PLC0415
+            from harness.execution.standalone import train  # noqa: PLC0415
 
             return train(**options)
         from harness import commands  # noqa: PLC0415

@@ -16,16 +16,20 @@ import pytest
 import torch
 from hypothesis import settings
 
-from harness.config.expansion.expand import expand
-from harness.config.expansion.members import Expansion
-from harness.config.specs.kinds import Spec
-from harness.config.specs.run_key import plain, run_key
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.data.preparation import inventory
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.launch.library import datasets
-from harness.launch.machines import machine_named
-from harness.launch.planning.cost_model import Scale
-from harness.launch.planning.plan import Plan, make_plan
+from harness.execution import active_run
+from harness.execution.context import RunContext
+from harness.planning.cost_model import Scale
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan, make_plan
+from harness.specs.base import Spec
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import plain, run_key
 from harness.tracking.attempt import Attempt, begin
 from harness.tracking.record import Record, Runs
 from harness.tracking.sqlite_store import PREFIX, SqliteStore
@@ -185,7 +189,7 @@ def write(runs: Runs) -> Callable[..., Record]:
 @pytest.fixture
 def read_here(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `harness prepare` read files in this process, because a child process would not see patched objects."""
-    monkeypatch.setattr(datasets, "run_limited", lambda work, *arguments, **_: work(*arguments))
+    monkeypatch.setattr(inventory, "run_limited", lambda work, *arguments, **_: work(*arguments))
 
 
 @pytest.fixture
@@ -221,3 +225,25 @@ def planned(runs: Runs) -> Callable[..., Plan]:
         return make_plan(expansions, runs, Scale(machine_named("cpu", "here")))
 
     return make
+
+
+@pytest.fixture
+def place(runs: Runs, data: Path) -> RunContext:
+    """Return the context (folders, device, threads) in which the tests execute runs."""
+    return RunContext(runs=str(runs.path), data=str(data), commit="test")
+
+
+@pytest.fixture
+def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let finished runs keep their checkpoints, so that a test can compare the weights of networks."""
+    monkeypatch.setattr(active_run, "delete_checkpoints", lambda _folder: None)
+
+
+@pytest.fixture(scope="session")
+def tiny() -> tuple[Pretrain, Linear]:
+    """Return a BYOL pretraining (20 updates) and its linear evaluation (17 updates), both with 64 images per update."""
+    member = expand("5b", "laptop", seeds=1, cell="byol").members[0]
+    assert isinstance(member.subject, Pretrain)
+    shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
+    subject = replace(member.subject, schedule=replace(member.subject.schedule, **shape))
+    return subject, replace(member.evaluation, subject=run_key(subject), epochs=1, batch=64)

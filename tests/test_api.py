@@ -18,16 +18,16 @@ import torch
 from PIL import Image
 
 import harness
-from harness.config.expansion.expand import expand
-from harness.config.specs.run_key import plain
+from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.evaluation.protocol.feature_cache import FeatureStore
-from harness.launch.execution import active_run
+from harness.evaluation.feature_cache import FeatureStore
+from harness.execution import active_run
+from harness.specs.run_key import plain
 from harness.tracking.record import Runs
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import with_golden_home
 

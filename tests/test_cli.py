@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from harness.cli import _parser, main
-from harness.config.expansion.expand import expand
-from harness.config.parsing.declarations import table_ids
-from harness.config.specs.run_key import plain
+from harness.config.declarations import table_ids
+from harness.config.expand import expand
+from harness.specs.run_key import plain
 from harness.tracking.record import Record, Runs
 from tests.support import CHECKOUT, copy_declarations, python_path
 

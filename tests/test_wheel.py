@@ -14,7 +14,7 @@ from zipfile import ZipFile
 import pytest
 
 import harness
-from harness.launch.site import commit
+from harness.planning.site import commit
 from tests.support import CHECKOUT, FAIR_RAY, copy_declarations, python_path
 
 BUILD = "import sys; from setuptools.build_meta import build_wheel; build_wheel(sys.argv[1])"

@@ -13,12 +13,12 @@ from rich.text import Text
 
 from harness.commands.request import chosen_cells, counted_datasets, expansions_of, parse_request, plan_of
 from harness.commands.screen import print_json
-from harness.config.expansion.profile import read_profile
+from harness.config.profile import read_profile
 from harness.core.errors import CheckResult, fail, masked, one_line
 from harness.doctor.all_checks import examination
 from harness.doctor.machine import STORAGE_REMEDY
 from harness.doctor.runner import SECONDS, Check, examine, run_in_thread
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 
 COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"

@@ -16,13 +16,13 @@ from typing import Any
 from harness.commands.report import open_store
 from harness.commands.request import addressed_run, all_plans, with_seed
 from harness.commands.screen import say, warn
-from harness.config.parsing.from_dict import unknown
-from harness.config.parsing.site_settings import VARIABLES, settings
+from harness.config.site_settings import VARIABLES, settings
 from harness.core.errors import ConfigError, masked
+from harness.core.from_dict import unknown
 from harness.core.limited_process import room_for, run_limited
-from harness.launch.library import garbage_collection
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site, commit, read_site
+from harness.planning.plan import Plan
+from harness.planning.site import Site, commit, read_site
+from harness.tracking import garbage_collection
 from harness.tracking.results import Live, runs_page, write_results_file
 from harness.tracking.store import ARTIFACTS, Store, Stored, StoreError
 from harness.tracking.sync import sync, sync_cached
@@ -50,31 +50,31 @@ def show_site(key: str | None) -> int:
 
 def prepare(dataset: str | None, **options: Any) -> int:
     """Prepare a dataset, add image lists to it, or check it; if no name is given, list all datasets."""
-    from harness.launch.library import datasets  # noqa: PLC0415  # imports numpy and dataset readers
+    from harness.data.preparation import inventory  # noqa: PLC0415  # imports numpy and dataset readers
 
-    return datasets.prepare(dataset, datasets.PrepareOptions(**options), read_site(), say)
+    return inventory.prepare(dataset, inventory.PrepareOptions(**options), read_site(), say)
 
 
 def import_encoder(file: Path, name: str) -> int:
     """Store an encoder from another project as a finished run."""
     # import checkpoint_exchange before memory is limited, so that torch's own memory does not count towards the limit
-    module = "harness.launch.library.checkpoint_exchange"
+    module = "harness.interop.exchange"
     return run_limited(_import_encoder, file, name, room=room_for(file), files=file, preload=module)
 
 
 def _import_encoder(file: Path, name: str) -> int:
-    from harness.launch.library import checkpoint_exchange  # noqa: PLC0415  # imports torch
+    from harness.interop import exchange  # noqa: PLC0415  # imports torch
 
-    return checkpoint_exchange.import_encoder(file, name, read_site(), say)
+    return exchange.import_encoder(file, name, read_site(), say)
 
 
 def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
     """Write the encoder of a run to a file for use in other projects."""
-    from harness.launch.library import checkpoint_exchange  # noqa: PLC0415  # imports torch
+    from harness.interop import exchange  # noqa: PLC0415  # imports torch
 
     site = read_site()
     key = addressed_run(with_seed(address, seed), profile, site.runs)
-    return checkpoint_exchange.export_encoder(key, form, out, site, say)
+    return exchange.export_encoder(key, form, out, site, say)
 
 
 def sync_all(rebuild: bool, verify: bool) -> int:

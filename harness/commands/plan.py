@@ -15,12 +15,9 @@ from harness.commands.request import (
     plan_of,
 )
 from harness.commands.screen import count, grid, print_grid, print_json, say
-from harness.config.expansion.members import Expansion
-from harness.config.specs.costs import Form
+from harness.config.members import Expansion
 from harness.core.errors import ConfigError
-from harness.launch.live_view import duration, lines, summary, title
-from harness.launch.machines import Gpus
-from harness.launch.planning.budget import (
+from harness.planning.budget import (
     ONE_AT_A_TIME,
     Cluster,
     Completion,
@@ -32,10 +29,13 @@ from harness.launch.planning.budget import (
     peak_bytes,
     wall_hours,
 )
-from harness.launch.planning.cost_model import Speed
-from harness.launch.planning.plan import Plan, Planned
-from harness.launch.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
-from harness.launch.site import Site, read_site
+from harness.planning.cost_model import Speed
+from harness.planning.machines import Gpus
+from harness.planning.plan import Plan, Planned
+from harness.planning.progress import duration, lines, summary, title
+from harness.planning.site import Site, read_site
+from harness.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
+from harness.specs.costs import Form
 
 
 @dataclass(frozen=True, kw_only=True)

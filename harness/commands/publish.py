@@ -10,14 +10,14 @@ from statistics import mean
 from harness.commands.report import Target, as_synced, build_tables, layouts_of, live, render
 from harness.commands.request import addressed_cell, expansions_of, parse_request, plan_of, prepared_here
 from harness.commands.screen import count, grid, print_grid, say
-from harness.config.parsing.yaml_document import shown
-from harness.config.specs.kinds import Metric
-from harness.config.specs.metrics import METRICS
+from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user, write_whole
 from harness.core.limited_process import room_for, run_limited
-from harness.launch.site import commit, read_site
+from harness.planning.site import commit, read_site
 from harness.reporting.layouts.protocol_tables import Prepared
+from harness.specs.base import Metric
+from harness.specs.metrics import METRICS
 from harness.tracking.results import ResultsFile, write_results_file
 
 RESULTS = "results"
@@ -37,7 +37,7 @@ def publish(what: str, profile: str, licence: str, out: Path) -> int:
 
 
 def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> None:
-    from harness.launch.library import checkpoint_exchange  # noqa: PLC0415  # imports torch
+    from harness.interop import exchange as checkpoint_exchange  # noqa: PLC0415  # imports torch
     from harness.reporting.cards import model_card  # noqa: PLC0415  # imports jinja2
 
     (chosen, *_) = addressed_cell(address, profile).members

@@ -12,17 +12,17 @@ from harness.commands.report import build_tables, built_folder, layouts_of, live
 from harness.commands.request import chosen_cells, expansions_of, parse_request, plan_of
 from harness.commands.run import ready_data
 from harness.commands.screen import count, grid, print_grid, say
-from harness.config.expansion.members import Expansion
-from harness.config.expansion.rehearsal import rehearsed, stand_ins
+from harness.config.members import Expansion
+from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
-from harness.launch.execution.run_observer import KILLED
-from harness.launch.live_view import title
-from harness.launch.machines import Gpus, machine_reporting
-from harness.launch.planning.plan import Plan, Planned
-from harness.launch.scheduling.capacity import Rehearsed
-from harness.launch.site import Site, check_built, check_writable, read_site
+from harness.execution.run_observer import KILLED
+from harness.planning.machines import Gpus, machine_reporting
+from harness.planning.plan import Plan, Planned
+from harness.planning.progress import title
+from harness.planning.site import Site, check_built, check_writable, read_site
 from harness.reporting.layouts.protocol_tables import Prepared
 from harness.reporting.tables.files import write_table
+from harness.scheduling.capacity import Rehearsed
 from harness.tracking.record import FEATURES, Record, Runs
 
 
@@ -105,7 +105,7 @@ def _performed(plan: Plan, runs: Rehearsed, site: Site) -> tuple[list[str], Gpus
     problems = [f"{title(run)}: {run.dataset} is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:
         return problems, Gpus(0)
-    from harness.launch.scheduling.sweep import sweep  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.driver import sweep  # noqa: PLC0415  # imports Ray
 
     outcome = sweep(ready, site, say, runs)
     for run in outcome.failed:

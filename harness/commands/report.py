@@ -17,17 +17,16 @@ from harness.commands.request import (
     prepared_here,
 )
 from harness.commands.screen import print_json, say, warn
-from harness.config.expansion.expand import declared_cells
-from harness.config.expansion.members import Expansion
-from harness.config.parsing.declarations import output_root, table_ids
-from harness.config.parsing.sweeps import declaration, read_sweep, sweep_folder, sweep_names
+from harness.config.declarations import output_root, table_ids
+from harness.config.expand import declared_cells
+from harness.config.members import Expansion
+from harness.config.sweeps import declaration, read_sweep, sweep_folder, sweep_names
 from harness.core.errors import masked, one_line
 from harness.core.file_io import write_whole
 from harness.core.limited_process import room_for, run_limited
-from harness.launch.code_digest import by_other_code
-from harness.launch.live_view import lines as board_lines
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site, check_built, read_site
+from harness.planning.plan import Plan
+from harness.planning.progress import lines as board_lines
+from harness.planning.site import Site, check_built, read_site
 from harness.reporting.claims import Claim, evidence_of, judge, judged_alone, read_claims
 from harness.reporting.figures.figure_data import write_figure
 from harness.reporting.figures.learning_curves import Curves
@@ -38,6 +37,7 @@ from harness.reporting.layouts.table_layout import Layout, read_layout
 from harness.reporting.provenance import explanation, lines, tree
 from harness.reporting.tables.aggregate import Table, build_table, collect
 from harness.reporting.tables.files import render_markdown, write_table
+from harness.tracking.code_digest import by_other_code
 from harness.tracking.results import Live, Results, ResultsFile
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.store import MemoryStore, Store, StoreError

@@ -8,23 +8,23 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from harness.commands.screen import warn
-from harness.config.expansion.expand import expand
-from harness.config.expansion.members import Expansion
-from harness.config.expansion.profile import read_profile
-from harness.config.parsing.declarations import profile_names, table_ids
-from harness.config.parsing.from_dict import unknown
-from harness.config.parsing.sweeps import declared_names, sweep_folder, sweep_names
-from harness.config.specs.datasets import STAND_IN
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.config.profile import read_profile
+from harness.config.sweeps import declared_names, sweep_folder, sweep_names
 from harness.core.errors import ConfigError
-from harness.launch.live_view import title
-from harness.launch.machines import machine_named
-from harness.launch.planning.cost_model import Scale, speeds
-from harness.launch.planning.plan import Plan, make_plan
-from harness.launch.planning.workers import with_sharing
-from harness.launch.site import Site
+from harness.core.from_dict import unknown
+from harness.planning.cost_model import Scale, speeds
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan, make_plan
+from harness.planning.progress import title
+from harness.planning.site import Site
+from harness.planning.workers import with_sharing
 from harness.reporting.layouts.figure_layout import figure_ids, read_figure
 from harness.reporting.layouts.protocol_tables import COUNTED, DATASETS_COUNTED, Prepared
 from harness.reporting.layouts.table_layout import layout_ids
+from harness.specs.datasets import STAND_IN
 from harness.tracking.record import RecordError, Runs
 
 
@@ -243,8 +243,8 @@ def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | 
     missing = plan.missing if plan else ()
     if not (counted or missing):
         return Prepared()
+    from harness.data.preparation import inventory as datasets  # noqa: PLC0415  # imports readers and numpy
     from harness.data.storage.catalogue import prepare_command  # noqa: PLC0415  # imports numpy
-    from harness.launch.library import datasets  # noqa: PLC0415  # imports readers and numpy
 
     counts: dict[tuple[str, str], float] = {}
     commands: dict[tuple[str, str], tuple[str, ...]] = {}

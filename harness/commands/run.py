@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING
 from harness.commands.report import built_folder, check_folders, layouts_of, open_store, report_live
 from harness.commands.request import chosen_cells, counted_datasets, expansions_of, parse_request, plan_of
 from harness.commands.screen import say, warn
-from harness.launch.library.garbage_collection import retire
-from harness.launch.live_view import title
-from harness.launch.planning.plan import Plan, Planned
-from harness.launch.planning.plan import status as standing
-from harness.launch.site import Site, check_writable, read_site
+from harness.planning.plan import Plan, Planned
+from harness.planning.plan import status as standing
+from harness.planning.progress import title
+from harness.planning.site import Site, check_writable, read_site
 from harness.reporting.layouts.protocol_tables import COUNTED
+from harness.tracking.garbage_collection import retire
 from harness.tracking.record import Record, RecordError
 from harness.tracking.sync import Syncer
 
 if TYPE_CHECKING:
-    from harness.launch.scheduling.sweep import Outcome
+    from harness.scheduling.driver import Outcome
 
 
 def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], redo_changed: bool = False) -> int:
@@ -76,8 +76,8 @@ def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     wanted = {run.dataset for run in plan.missing}
     if not (wanted or counted):
         return plan
+    from harness.data.preparation import inventory as datasets  # noqa: PLC0415  # imports readers and numpy
     from harness.data.storage.catalogue import generated  # noqa: PLC0415  # imports readers and numpy
-    from harness.launch.library import datasets  # noqa: PLC0415  # imports readers and numpy
 
     pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
     absent = datasets.absent(wanted, site)
@@ -91,7 +91,7 @@ def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
 
 
 def _sweep(plan: Plan, site: Site) -> Outcome:
-    from harness.launch.scheduling.sweep import sweep  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.driver import sweep  # noqa: PLC0415  # imports Ray
 
     shared = f", {plan.shared} shared" if plan.shared else ""
     done = len(plan.runs) - len(plan.missing)

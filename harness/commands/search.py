@@ -10,10 +10,10 @@ from harness.commands.report import as_synced, build_tables, layouts_of
 from harness.commands.request import expansions_of, parse_request, plan_of
 from harness.commands.screen import count, say
 from harness.commands.sweep import SweepOptions, by_setting, composed, declare, execute, list_sweeps, run_sweep
-from harness.config.expansion.expand import UNTRAINED, expand, expanded
-from harness.config.expansion.members import Expansion
-from harness.config.parsing.search_space import Search
-from harness.config.parsing.sweeps import (
+from harness.config.expand import UNTRAINED, expand, expanded
+from harness.config.members import Expansion
+from harness.config.search_space import Search
+from harness.config.sweeps import (
     SweepDocument,
     SweepFile,
     as_table,
@@ -28,14 +28,14 @@ from harness.config.parsing.sweeps import (
     varied,
     write_sweep,
 )
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.kinds import subject_of
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_json
-from harness.launch.search_algorithms import AT_ONCE, Tried, measured, next_combinations
-from harness.launch.site import read_site
+from harness.planning.site import read_site
 from harness.reporting.layouts.protocol_tables import Prepared
 from harness.reporting.layouts.sweep_layout import TRIAL, SweepLayout
+from harness.scheduling.search_algorithms import AT_ONCE, Tried, measured, next_combinations
+from harness.specs.base import subject_of
+from harness.specs.datasets import DATASETS
 
 
 def search(

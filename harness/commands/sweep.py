@@ -14,9 +14,9 @@ from harness.commands.plan import PlanOptions, price
 from harness.commands.plan import plan as show_plan
 from harness.commands.run import run
 from harness.commands.screen import grid, print_grid, say
-from harness.config.expansion.expand import declared_cells, expanded
-from harness.config.parsing.declarations import names_of
-from harness.config.parsing.sweeps import (
+from harness.config.declarations import names_of
+from harness.config.expand import declared_cells, expanded
+from harness.config.sweeps import (
     OPTIONS,
     SweepDocument,
     SweepFile,
@@ -29,7 +29,7 @@ from harness.config.parsing.sweeps import (
     varied,
     write_sweep,
 )
-from harness.config.parsing.yaml_document import shown
+from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user
 from harness.reporting.layouts.sweep_layout import sweep_layout

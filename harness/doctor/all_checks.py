@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness.config.specs.datasets import STAND_IN
 from harness.core.errors import CheckResult, DataError, UserError, failed, ok, warn
+from harness.data.preparation.inventory import check_lists
 from harness.data.storage.catalogue import generated
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.doctor import feeding
@@ -28,9 +28,9 @@ from harness.doctor.machine import (
 )
 from harness.doctor.runner import SECONDS, Check, run_in_thread
 from harness.doctor.storage import free_space, keeps
-from harness.launch.library.datasets import check_lists
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.specs.datasets import STAND_IN
 
 
 def examination(plan: Future[Plan], machine: str, counted: Collection[str], site: Site) -> list[Check]:

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
 from harness.core.parallel_map import cores
 from harness.doctor.machine import SETUP, Question
-from harness.launch.machines import gpus_of, gpus_seen, reported_resources
-from harness.launch.planning.plan import Plan
-from harness.launch.scheduling.capacity import check_fits, demands
-from harness.launch.site import Site
+from harness.planning.machines import gpus_of, gpus_seen, reported_resources
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.scheduling.capacity import check_fits, demands
 
 COMMAND = [sys.executable, "-m", "harness.doctor.node_probe"]
 SECONDS = 180.0  # a time limit in seconds, longer than all time limits in node_probe.py together

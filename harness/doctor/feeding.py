@@ -15,10 +15,10 @@ from harness.core.errors import CheckResult, ok, warn
 from harness.core.parallel_map import cores, parallel_map
 from harness.data.augmentation.random_params import Draws, Integers, crop_flip, draw
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.launch.machines import assumed_speeds
-from harness.launch.planning.cost_model import costs
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site
+from harness.planning.cost_model import costs
+from harness.planning.machines import assumed_speeds
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 
 MEASURED_S = 2.0
 BATCH = 256

@@ -16,14 +16,14 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
-from harness.config.parsing.declarations import project_root
+from harness.config.declarations import project_root
 from harness.core.errors import CheckResult, fail, first_line, ok, warn
 from harness.core.errors import fail as failed
 from harness.doctor import feeding
 from harness.doctor.feeding import Appetite
 from harness.doctor.runner import Check, examine
 from harness.doctor.storage import Meeting, keeps, visit
-from harness.launch.site import commit
+from harness.planning.site import commit
 
 STORAGE_REMEDY = "check with `stat` whether the storage of the folder responds"
 
@@ -74,7 +74,7 @@ def own_checks(question: Question, cluster: bool) -> list[Check]:
 
 def node_versions(expected: dict[str, str]) -> CheckResult:
     """Compare the package versions of this process with those of the process that starts the sweep."""
-    from harness.launch.ray_cluster import SAME_VERSIONS, differences, versions  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.ray_cluster import SAME_VERSIONS, differences, versions  # noqa: PLC0415  # imports Ray
 
     own = versions()
     if differing := differences(own, expected):

@@ -26,8 +26,8 @@ from harness.doctor.machine import STORAGE_REMEDY, Question, on_node
 from harness.doctor.runner import run_in_thread
 from harness.doctor.storage import Meeting, answer, meeting, unwritable
 
-# harness.launch.ray_cluster sets environment variables that Ray reads when it is imported
-from harness.launch.ray_cluster import joined, resources, versions
+# harness.scheduling.ray_cluster sets environment variables that Ray reads when it is imported
+from harness.scheduling.ray_cluster import joined, resources, versions
 
 # isort: split
 import ray

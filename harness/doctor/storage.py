@@ -20,9 +20,9 @@ from pathlib import Path
 
 from harness.core.errors import CheckResult, fail, ok, warn
 from harness.core.file_io import link_once, write_json
-from harness.launch.planning.budget import peak_bytes
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site
+from harness.planning.budget import peak_bytes
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 
 ROUNDS = 5  # how many times a small file is written and read
 SLOW_SECONDS = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s

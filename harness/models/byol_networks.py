@@ -54,7 +54,7 @@ def _linear(inputs: int, outputs: int, *, bias: bool) -> nn.Linear:
 
 
 if TYPE_CHECKING:
-    from harness.config.specs.pretraining import Model
+    from harness.specs.pretraining import Model
 
 
 class Network(nn.Module):

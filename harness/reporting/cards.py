@@ -7,12 +7,12 @@ from typing import Any
 
 import yaml
 
-from harness.config.expansion.members import Expansion, Member
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.metrics import METRICS
+from harness.config.members import Expansion, Member
 from harness.reporting.layouts.table_layout import Layout
 from harness.reporting.page import environment
 from harness.reporting.provenance import explanation
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
 
 # the Hub's names of tasks, by the labels of the dataset

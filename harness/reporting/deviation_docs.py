@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.config.expansion.expand import declared_cells
-from harness.config.parsing.declarations import project_root, read_as, table_ids
-from harness.config.parsing.yaml_document import read_yaml, shown
+from harness.config.declarations import project_root, read_as, table_ids
+from harness.config.expand import declared_cells
+from harness.config.yaml_document import read_yaml, shown
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import layout_ids, read_layout
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
-from harness.config.expansion.members import Expansion
+from harness.config.members import Expansion
 from harness.core.file_io import write_whole
 from harness.reporting.figures.learning_curves import Curves, Line
 from harness.reporting.layouts.table_layout import cells_of

@@ -9,11 +9,11 @@ from dataclasses import asdict
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from harness.config.expansion.members import Expansion
-from harness.config.specs.kinds import Spec
-from harness.config.specs.run_key import plain
+from harness.config.members import Expansion
 from harness.core.errors import masked
 from harness.reporting.tables.aggregate import Table, collect
+from harness.specs.base import Spec
+from harness.specs.run_key import plain
 from harness.tracking.record import Record
 from harness.tracking.results import Results, link
 from harness.tracking.store import Stored

@@ -18,13 +18,13 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
-from harness.config.parsing.from_dict import structure
-from harness.config.parsing.method_file import COPY, SOURCES
-from harness.config.specs.kinds import Spec, spec_from
-from harness.config.specs.pretraining import Pretrain
-from harness.config.specs.run_key import plain, run_key
+from harness.config.method_file import COPY, SOURCES
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_json, write_whole
+from harness.core.from_dict import structure
+from harness.specs.base import Spec, spec_from
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import plain, run_key
 
 _KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 # The following constants are names of files and folders.

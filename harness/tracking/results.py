@@ -18,10 +18,10 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
-from harness.config.parsing.from_dict import StructureError, structure
-from harness.config.parsing.yaml_document import shown
+from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError, masked
 from harness.core.file_io import write_durably
+from harness.core.from_dict import StructureError, structure
 from harness.tracking.metric_log import MetricLog, Point
 from harness.tracking.record import Record, RecordError, Runs
 from harness.tracking.sqlite_store import PREFIX

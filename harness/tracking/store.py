@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
-from harness.config.specs.run_key import by_dotted_name
+from harness.specs.run_key import by_dotted_name
 from harness.tracking.metric_log import Point
 from harness.tracking.record import FINISHED, Record
 

@@ -16,7 +16,6 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.config.specs.pretraining import Pretrain, View
 from harness.core.devices import has_streams
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, draw
@@ -25,11 +24,12 @@ from harness.data.loading.dense_loader import Scenes
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import Stream
 from harness.data.storage.prepared_dataset import Dataset
-from harness.training.process_group import Ranks, from_all_ranks
+from harness.specs.pretraining import Pretrain, View
+from harness.training.distributed import Ranks, from_all_ranks
 
 if TYPE_CHECKING:
-    from harness.kinds.finetune import Finetune
-    from harness.kinds.linear import Linear
+    from harness.specs.finetune import Finetune
+    from harness.specs.linear import Linear
 
 CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many images at a time
 

@@ -12,7 +12,7 @@ from typing import Any, BinaryIO
 import torch
 
 from harness.core.file_io import write_durably
-from harness.models.checkpoints.torch_files import save_tensors
+from harness.interop.torch_files import save_tensors
 from harness.models.resnet import ResNet
 
 KEPT = 2

@@ -7,11 +7,11 @@ from typing import Any, Generic, TypeVar
 
 from torch import nn
 
-from harness.config.specs.kinds import Tuning
-from harness.config.specs.pretraining import Optimizer, Precision
-from harness.optim.optimizers import build_optimizer
+from harness.specs.base import Tuning
+from harness.specs.pretraining import Optimizer, Precision
 from harness.training.batches import StreamFeed, noise
-from harness.training.gpu.compiled_networks import all_ranks_compile, compile_trained
+from harness.training.compilation import all_ranks_compile, compile_trained
+from harness.training.optimizers import build_optimizer
 
 N = TypeVar("N", bound=nn.Module)
 

@@ -14,11 +14,11 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from harness.config.parsing.method_file import limits
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Pretrain
-from harness.objectives.supervised import least_loss
-from harness.training.process_group import Ranks
+from harness.config.method_file import limits
+from harness.methods.supervised import least_loss
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Pretrain
+from harness.training.distributed import Ranks
 from harness.training.state import State, SupervisedState
 
 UPDATES = 500  # number of updates that are checked, at the start of a training

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import torch
 
 from harness.training.checkpoint import Checkpoints
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 
 class Diverged(Exception):  # noqa: N818  # divergence is an outcome of a run, not an error

@@ -18,16 +18,16 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.config.specs.pretraining import Optimizer, Pretrain
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet, initialise
-from harness.optim.optimizers import build_optimizer
-from harness.optim.schedules import total_updates
+from harness.specs.pretraining import Optimizer, Pretrain
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import Feed, TrainingBatch, noise
 from harness.training.checkpoint import save_encoder
+from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
-from harness.training.process_group import Ranks
+from harness.training.optimizers import build_optimizer
+from harness.training.schedules import total_updates
 from harness.training.state import State, SupervisedState, build_state
 from harness.training.step import Plan, StepOutputs, update
 from harness.training.supervised import Supervised

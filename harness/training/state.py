@@ -9,13 +9,13 @@ from typing import Any, Protocol, TypeVar
 import torch
 from torch import Tensor, nn
 
-from harness.config.specs.pretraining import Pretrain
+from harness.methods.own_method import OwnMethod
 from harness.models import norm
 from harness.models.byol_networks import MLP, Classifier, Network, Target, classifier, predictor
-from harness.objectives.own_method import OwnMethod
-from harness.optim.optimizers import build_optimizer
-from harness.training.gpu.precision import parameters_type
-from harness.training.process_group import Ranks
+from harness.specs.pretraining import Pretrain
+from harness.training.distributed import Ranks
+from harness.training.optimizers import build_optimizer
+from harness.training.precision import parameters_type
 
 
 class Learner(Protocol):

@@ -10,14 +10,14 @@ from typing import Protocol
 import torch
 from torch import Tensor
 
-from harness.config.specs.pretraining import Pretrain
+from harness.methods.loss import least_squares_prediction, pair_loss
+from harness.methods.supervised import supervised_loss
 from harness.models import norm
 from harness.models.byol_networks import pass_views
-from harness.objectives.loss import least_squares_prediction, pair_loss
-from harness.objectives.supervised import supervised_loss
-from harness.optim.schedules import learning_rate, peak_learning_rate, tau, total_updates
-from harness.training.gpu.precision import networks_precision, said_of
-from harness.training.process_group import Ranks
+from harness.specs.pretraining import Pretrain
+from harness.training.distributed import Ranks
+from harness.training.precision import networks_precision, said_of
+from harness.training.schedules import learning_rate, peak_learning_rate, tau, total_updates
 from harness.training.state import Learner, State, SupervisedState
 
 

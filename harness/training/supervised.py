@@ -11,13 +11,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.config.specs.pretraining import Pretrain
 from harness.data.storage.prepared_dataset import Dataset
+from harness.specs.pretraining import Pretrain
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import Feed, TrainingBatch, noise
 from harness.training.checkpoint import save_encoder
+from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
-from harness.training.process_group import Ranks
 from harness.training.state import State, SupervisedState, build_supervised
 from harness.training.step import Plan, Rates, update_supervised
 

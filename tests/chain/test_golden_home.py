@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import expand
-from harness.launch.context import RunContext
-from harness.launch.execution.run import execute
+from harness.config.expand import expand
+from harness.execution.context import RunContext
+from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs
 from tests.support.checkout import Checkout, as_before, with_golden_home

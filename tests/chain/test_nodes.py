@@ -17,10 +17,10 @@ from typing import Any
 import psutil
 import pytest
 
-from harness.launch.context import RunContext
-from harness.launch.execution.run import execute
-from harness.launch.execution.run_observer import read_progress
-from harness.launch.stop_signals import KEPT
+from harness.core.signals import KEPT
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.execution.run_observer import read_progress
 from harness.tracking.lease import read_owner
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, Runs
@@ -313,7 +313,7 @@ def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> No
 def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path) -> None:
     """Check that SIGTERM ends a sweep after saving its progress, and that a dead Ray head is reported in one line."""
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
-    checkout.change("launch/ray_cluster.py", "LOST_SECONDS = 30.0", "LOST_SECONDS = 8.0")
+    checkout.change("scheduling/ray_cluster.py", "LOST_SECONDS = 30.0", "LOST_SECONDS = 8.0")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     command = checkout.command(*COMMAND, **reaching(cluster))
     with Child(**command, **pipes) as driver:

@@ -40,7 +40,7 @@ def test_faults_at_the_end_of_a_run_are_found(rows: tuple[str, ...], tmp_path: P
 
     The faults are an encoder that cannot be saved, a disk without space for checkpoints, a process that dies, and an
     evaluation that cannot read its images. CI tests only the first fault, because each attempt at a run starts a
-    process that imports Ray and torch. More faults are tested in tests/launch/execution/test_rehearsal.py.
+    process that imports Ray and torch. More faults are tested in tests/execution/test_rehearsal.py.
     """
     checkout = Checkout(tmp_path, cells={row: CELLS[row] for row in rows})
     checkout.plant(
@@ -61,7 +61,7 @@ def test_faults_at_the_end_of_a_run_are_found(rows: tuple[str, ...], tmp_path: P
         '            raise OSError(28, "No space left on device")\n',
     )
     checkout.plant(
-        "evaluation/tasks/linear.py",
+        "evaluation/linear.py",
         "        self._feed = Feed(spec, (training_view(spec.data),), dataset, ranks)\n",
         '        raise OSError(5, "Input/output error", "train.beton")\n',
     )
@@ -77,7 +77,7 @@ def test_faults_at_the_end_of_a_run_are_found(rows: tuple[str, ...], tmp_path: P
 def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     """Check that a rehearsal reports the reason if one of two ranks dies or hangs in the last update."""
     checkout = Checkout(tmp_path, cells={"dying": {}, "hanging": {"objective.normalization": "layer"}})
-    checkout.change("launch/scheduling/sweep.py", "REHEARSED_SILENCE_S = 300.0", "REHEARSED_SILENCE_S = 20.0")
+    checkout.change("scheduling/driver.py", "REHEARSED_SILENCE_S = 300.0", "REHEARSED_SILENCE_S = 20.0")
     checkout.plant(
         "training/pretraining.py",
         "        self._last = update(self.state, self.plan, step, batch.groups, self.ranks)\n",

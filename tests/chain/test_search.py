@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import UNTRAINED, expand
+from harness.config.expand import UNTRAINED, expand
 from harness.tracking.record import Runs
 from tests.support.checkout import Checkout
 from tests.support.processes import Child

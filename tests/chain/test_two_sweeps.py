@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.launch.context import RunContext
-from harness.launch.execution.run import execute
+from harness.execution.context import RunContext
+from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, read_spec, write_spec
 from tests.support.checkout import Checkout

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.launch.stop_signals import PATIENCE_SECONDS
+from harness.core.signals import PATIENCE_SECONDS
 from tests.support import CHECKOUT
 from tests.support.cluster_files import DOCKER, documents, locked, one, pod_templates, stages
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.parsing.declarations import project_root
+from harness.config.declarations import project_root
 from tests.support.processes import Child
 from tests.support.programs.slurm import Slurm, end_all_with, processes_with, write_program
 

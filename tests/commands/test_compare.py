@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.config.specs.kinds import Spec
-from harness.config.specs.run_key import plain, run_key
+from harness.config.expand import expand
+from harness.specs.base import Spec
+from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record
 from harness.tracking.results import write_results_file
 from tests.support.sample_report import Held

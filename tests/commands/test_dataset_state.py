@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Pretrain
-from harness.config.specs.run_key import plain
+from harness.config.expand import expand
 from harness.reporting.layouts.protocol_tables import DATASETS_COUNTED
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import plain
 from harness.tracking.record import Record, Runs
 from tests.support import copy_declarations
 

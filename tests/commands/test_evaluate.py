@@ -12,12 +12,12 @@ import pytest
 
 from harness.cli import main
 from harness.commands import maintenance
-from harness.config.expansion.expand import expand
-from harness.config.parsing.sweeps import sweep_folder
-from harness.config.specs.pretraining import Imported
-from harness.launch.context import RunContext
-from harness.launch.execution.run import execute
-from harness.launch.site import read_site
+from harness.config.expand import expand
+from harness.config.sweeps import sweep_folder
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.planning.site import read_site
+from harness.specs.pretraining import Imported
 from harness.tracking.record import Record, write_spec
 from tests.support import GOLDEN_FOLDER
 

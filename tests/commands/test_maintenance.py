@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.config.specs.pretraining import Pretrain
+from harness.config.expand import expand
+from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Record, Runs
 from harness.tracking.results import ResultsFile
 from harness.tracking.sqlite_store import store_at

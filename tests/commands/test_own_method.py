@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import UNTRAINED, expand
-from harness.config.specs.pretraining import Pretrain
-from harness.config.specs.run_key import run_key
+from harness.config.expand import UNTRAINED, expand
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import run_key
 from harness.tracking.record import Runs, read_spec, write_spec
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLES

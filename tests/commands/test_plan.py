@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.config.parsing.declarations import table_ids
-from harness.config.specs.run_key import plain
+from harness.config.declarations import table_ids
+from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import room
-from harness.launch.machines import GPU_MEMORY, NO_BFLOAT16, machine_named
-from harness.launch.planning.cost_model import Scale
-from harness.launch.planning.plan import make_plan
-from harness.launch.site import Site
+from harness.planning.cost_model import Scale
+from harness.planning.machines import GPU_MEMORY, NO_BFLOAT16, machine_named
+from harness.planning.plan import make_plan
+from harness.planning.site import Site
+from harness.specs.run_key import plain
 from harness.tracking.record import Record, Runs
 
 IMAGENET = ("--profile", "imagenet")
@@ -175,7 +175,7 @@ def test_plan_doctor_and_sweep_refuse_alike(
 ) -> None:
     """Check that plan, doctor and sweep give the same reason if runs cannot use the GPUs of a cluster."""
     pytest.importorskip("ray.tune")
-    from harness.launch.scheduling import sweep  # noqa: PLC0415  # imports Ray
+    from harness.scheduling import driver as sweep  # noqa: PLC0415  # imports Ray
 
     monkeypatch.setattr(sweep, "connected", lambda _: nullcontext(nodes))
     gpus = sum(int(node["GPU"]) for node in nodes)

@@ -15,9 +15,9 @@ import yaml
 from torch import nn
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.launch.execution.active_run import load_encoder
-from harness.models.checkpoints.torch_files import save_tensors
+from harness.config.expand import expand
+from harness.execution.active_run import load_encoder
+from harness.interop.torch_files import save_tensors
 from harness.models.resnet import ResNet
 from harness.tracking.record import Record, Runs, write_spec
 from harness.tracking.results import ResultsFile

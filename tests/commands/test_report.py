@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.launch.code_digest import code_digest
+from harness.config.expand import expand
+from harness.tracking.code_digest import code_digest
 from harness.tracking.record import Record, Runs
 from harness.tracking.results import Live, write_results_file
 from harness.tracking.sqlite_store import SqliteStore

@@ -15,8 +15,8 @@ from harness.commands.request import (
     expansions_of,
     parse_request,
 )
-from harness.config.expansion.expand import expand
-from harness.config.parsing.declarations import table_ids
+from harness.config.declarations import table_ids
+from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.figure_layout import figure_ids
 from harness.reporting.layouts.table_layout import layout_ids

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import declared_cells, expand
-from harness.launch.code_digest import code_digest
+from harness.config.expand import declared_cells, expand
+from harness.tracking.code_digest import code_digest
 from harness.tracking.record import Record, Runs
 from tests.support import copy_declarations
 
@@ -35,7 +35,7 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
             act()
             return SimpleNamespace(failed=(), skipped=(), reasons={}, start_s=0.0, sweep_s=0.0)
 
-        monkeypatch.setitem(sys.modules, "harness.launch.scheduling.sweep", SimpleNamespace(sweep=sweep))
+        monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(sweep=sweep))
 
     return replace_by
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import UNTRAINED, expand
-from harness.config.parsing.sweeps import declaration, read_sweep, stopped_file
+from harness.config.expand import UNTRAINED, expand
+from harness.config.sweeps import declaration, read_sweep, stopped_file
 from harness.core.file_io import write_json
 from harness.tracking.record import Record
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.launch.site import read_site
+from harness.config.expand import expand
+from harness.planning.site import read_site
 from harness.reporting.figures import sweep_figure
 from harness.tracking.record import Record
 from tests.support import copy_declarations

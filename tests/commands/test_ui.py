@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
+from harness.config.expand import expand
 from harness.tracking.record import Record, Runs
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.store import MemoryStore

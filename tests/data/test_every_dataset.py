@@ -10,7 +10,6 @@ import pytest
 import torch
 from PIL import Image
 
-from harness.config.specs.datasets import REAL, STAND_IN
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, centre
 from harness.data.loading.loader import Loader
@@ -21,6 +20,7 @@ from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS, Source
 from harness.data.storage.source import Image as Stored
+from harness.specs.datasets import REAL, STAND_IN
 
 SIZE = 48
 NAMES = [name + STAND_IN for name in REAL if not CATALOGUE[name].built_in]

@@ -18,8 +18,7 @@ from PIL import Image
 from torchvision.datasets import ImageFolder
 
 from harness.cli import main
-from harness.config.expansion.expand import expand
-from harness.config.specs.datasets import DATASETS, find_own
+from harness.config.expand import expand
 from harness.core.errors import ConfigError, DataError
 from harness.data.loading.loader import Loader
 from harness.data.preparation.prepare import prepare_own
@@ -30,8 +29,9 @@ from harness.data.readers.own import read_own
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
-from harness.launch.machines import machine_named
-from harness.launch.planning.cost_model import speeds
+from harness.planning.cost_model import speeds
+from harness.planning.machines import machine_named
+from harness.specs.datasets import DATASETS, find_own
 from harness.tracking.record import Record, Runs
 from tests.data.test_every_dataset import middle, silent
 

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.kinds import FinetuneData
+from harness.config.expand import expand
 from harness.core.errors import CheckResult, ok
 from harness.data.preparation.prepare import prepare
 from harness.doctor.all_checks import datasets
-from harness.kinds.finetune import Finetune
-from harness.launch.machines import machine_named
-from harness.launch.planning.cost_model import Scale
-from harness.launch.planning.plan import Plan, make_plan
-from harness.launch.site import Site
+from harness.planning.cost_model import Scale
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan, make_plan
+from harness.planning.site import Site
+from harness.specs.base import FinetuneData
+from harness.specs.finetune import Finetune
 from harness.tracking.record import Runs
 
 

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.members import Expansion
+from harness.config.members import Expansion
 from harness.core.errors import CheckResult
 from harness.doctor import cluster
 from harness.doctor.cluster import alone, room, visited
 from harness.doctor.machine import Question
-from harness.launch.machines import machine_named
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 
 QUESTION = Question(machine="cpu", scratch=None)
 IMPATIENT = "from harness.doctor import node_probe as probe; probe.CONNECT_SECONDS = 2; probe.main()"

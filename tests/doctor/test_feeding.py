@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import expand
+from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare
 from harness.doctor.feeding import Appetite, Supply, appetite, feeding, judged, measured
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 
 # Eight H100s on ImageNet, as in docs/speed.md: they need 29 cores for decoding and read 2.2 GB/s.
 WANTED = Appetite(dataset="imagenet", file="train.beton", image_size=224, images_s=2409.0)

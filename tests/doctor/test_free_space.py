@@ -10,11 +10,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.config.expansion.members import Expansion
+from harness.config.members import Expansion
 from harness.doctor import storage as subject
 from harness.doctor.storage import free_space
-from harness.launch.planning.plan import Plan
-from harness.launch.site import Site
+from harness.planning.plan import Plan
+from harness.planning.site import Site
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from harness.doctor import node_probe
 from harness.doctor.cluster import visited
 from harness.doctor.machine import Question, node_versions, on_node
 from harness.doctor.storage import answer, meeting
-from harness.launch.ray_cluster import versions
-from harness.launch.site import Site
+from harness.planning.site import Site
+from harness.scheduling.ray_cluster import versions
 from tests.support import RAY_HEAD
 
 OWN = ["open files", "shared memory", "memory", "gpus"]

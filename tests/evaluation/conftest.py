@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import expand
+from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.kinds.linear import Linear
+from harness.specs.linear import Linear
 
 
 @pytest.fixture

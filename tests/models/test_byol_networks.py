@@ -9,9 +9,9 @@ import pytest
 import torch
 from torch import nn
 
-from harness.config.specs.pretraining import Model
 from harness.models.byol_networks import Network, Target, classifier, predictor
 from harness.models.norm import BatchNorm, commit, norms
+from harness.specs.pretraining import Model
 
 MODEL = Model(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
 

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.models.checkpoints.infer_architecture import DEEPMIND, build
+from harness.interop.infer_architecture import DEEPMIND, build
 from harness.models.pixel_networks import FCN, dilate
 from harness.models.resnet import ResNet
 

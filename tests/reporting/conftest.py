@@ -10,12 +10,12 @@ from functools import cache
 
 import pytest
 
-from harness.config.expansion.expand import declared_cells, expand
-from harness.config.expansion.members import Expansion
-from harness.config.parsing.declarations import table_ids
-from harness.config.specs.metrics import METRICS
+from harness.config.declarations import table_ids
+from harness.config.expand import declared_cells, expand
+from harness.config.members import Expansion
 from harness.reporting.layouts.table_layout import Layout, read_layout
 from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.specs.metrics import METRICS
 from harness.tracking.store import MemoryStore, Stored
 
 TOP1 = "linear_imagenet.top1"

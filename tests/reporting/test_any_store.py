@@ -20,8 +20,8 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from harness.config.expansion.expand import declared_cells, expand
-from harness.config.expansion.members import Expansion
+from harness.config.expand import declared_cells, expand
+from harness.config.members import Expansion
 from harness.reporting.layouts.table_layout import Layout, read_layout
 from harness.reporting.provenance import explanation
 from harness.reporting.tables.aggregate import CellNumber, Table, build_table, collect

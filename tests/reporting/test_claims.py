@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expansion.expand import declared_cells
-from harness.config.parsing.declarations import table_ids
+from harness.config.declarations import table_ids
+from harness.config.expand import declared_cells
 from harness.core.errors import ConfigError
 from harness.reporting.claims import (
     Above,

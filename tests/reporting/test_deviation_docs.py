@@ -12,10 +12,9 @@ import numpy as np
 import pytest
 from torch import nn
 
-from harness.config.expansion.expand import expand
-from harness.config.parsing.declarations import names_of, profile_names, read_as
-from harness.config.parsing.yaml_document import read_yaml
-from harness.config.specs.datasets import DATASETS
+from harness.config.declarations import names_of, profile_names, read_as
+from harness.config.expand import expand
+from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import centre
 from harness.models.resnet import Bottleneck, ResNet
@@ -28,6 +27,7 @@ from harness.reporting.deviation_docs import (
     with_parts,
     write_deviations,
 )
+from harness.specs.datasets import DATASETS
 from tests.support import CHECKOUT
 
 DOCUMENT = CHECKOUT / "docs" / "deviations.md"

@@ -6,7 +6,7 @@ import json
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.config.expansion.expand import expand
+from harness.config.expand import expand
 from harness.reporting.provenance import explanation, lines
 from harness.tracking.record import Record, Runs
 from harness.tracking.results import Live

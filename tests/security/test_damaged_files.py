@@ -33,9 +33,8 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from harness.commands.report import _report_from
-from harness.config.expansion.expand import expand, expanded
-from harness.config.parsing.sweeps import as_table, read_sweep
-from harness.config.specs.datasets import STAND_IN
+from harness.config.expand import expand, expanded
+from harness.config.sweeps import as_table, read_sweep
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
 from harness.data.preparation.convert import Intake, examine
@@ -45,6 +44,7 @@ from harness.data.raw_files.images import FORMATS, encode
 from harness.data.readers import imagenet
 from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of
 from harness.data.storage.source import listed
+from harness.specs.datasets import STAND_IN
 from harness.tracking.results import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 
@@ -117,8 +117,8 @@ def encoder(file: str, folder: Path) -> None:
 
 
 def imported(file: str, folder: Path) -> None:
-    from harness.launch.library.checkpoint_exchange import import_encoder  # noqa: PLC0415  # imports torch
-    from harness.launch.site import Site  # noqa: PLC0415
+    from harness.interop.exchange import import_encoder  # noqa: PLC0415  # imports torch
+    from harness.planning.site import Site  # noqa: PLC0415
 
     with tempfile.TemporaryDirectory() as checkout:
         (Path(checkout) / "experiments" / "recipes").mkdir(parents=True)

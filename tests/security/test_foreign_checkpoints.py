@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 import torch
 
-from harness.models.checkpoints.infer_architecture import MismatchError, fit
-from harness.models.checkpoints.simclr import Checkpoint, CheckpointError, masked_crc32c
+from harness.interop.infer_architecture import MismatchError, fit
+from harness.interop.simclr import Checkpoint, CheckpointError, masked_crc32c
 
 MAGIC = (0xDB4775248B80FB57).to_bytes(8, "little")
 

@@ -17,7 +17,6 @@ import scipy.io
 from PIL import Image
 from scipy.io import savemat
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.raw_files.folders import Folder, joined
 from harness.data.raw_files.images import encode
@@ -26,6 +25,7 @@ from harness.data.raw_files.parquet import Shards
 from harness.data.readers.nyu_depth import _values
 from harness.data.readers.voc import CLASSES, _boxes
 from harness.data.storage.targets import decode_mask
+from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["voc2007-boxes-stand-in"]
 

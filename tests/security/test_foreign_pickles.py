@@ -21,8 +21,8 @@ from hypothesis import strategies as st
 from harness.core import restricted_pickle
 from harness.core.errors import ConfigError
 from harness.core.restricted_pickle import ARRAYS, PickleError, RefusedError, read_pickle
-from harness.models.checkpoints.deepmind_pickle import HaikuError, read_haiku
-from harness.models.checkpoints.torch_files import read_torch
+from harness.interop.deepmind_pickle import HaikuError, read_haiku
+from harness.interop.torch_files import read_torch
 
 START, STOP = b"\x80\x04", b"."
 

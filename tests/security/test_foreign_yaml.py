@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.parsing import yaml_document
-from harness.config.parsing.yaml_document import read_yaml
+from harness.config import yaml_document
+from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.reporting.claims import read_claims
 from tests.support import CHECKOUT

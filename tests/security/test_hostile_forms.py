@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness.config.expansion.expand import expand
+from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.reporting.tables.files import _plain, tex
 from tests.support import CHECKOUT

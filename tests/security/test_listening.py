@@ -13,7 +13,7 @@ import pytest
 pytest.importorskip("ray")
 import ray
 
-from harness.launch.ray_cluster import connected
+from harness.scheduling.ray_cluster import connected
 
 pytestmark = pytest.mark.ray
 

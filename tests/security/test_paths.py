@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.parsing.declarations import named_file
+from harness.config.declarations import named_file
 from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_list, prepare
 from harness.data.storage.prepared_dataset import open_dataset

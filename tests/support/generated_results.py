@@ -6,15 +6,15 @@ import math
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from harness.config.expansion.expand import declared_cells, expand
-from harness.config.expansion.members import Expansion
-from harness.config.parsing.declarations import table_ids
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Pretrain
+from harness.config.declarations import table_ids
+from harness.config.expand import declared_cells, expand
+from harness.config.members import Expansion
 from harness.reporting.figures.learning_curves import Curves
 from harness.reporting.layouts.figure_layout import read_figure
 from harness.reporting.layouts.table_layout import Layout, read_layout
 from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import Point
 from harness.tracking.record import Record
 from harness.tracking.store import Stored

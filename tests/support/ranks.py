@@ -17,7 +17,7 @@ import torch.distributed as dist
 from torch.testing._internal.distributed.fake_pg import FakeStore
 
 # The fork server imports these modules once, because importing them would take each rank several seconds.
-_TRAINS = ["harness.launch.execution.run", "torch._dynamo", "hypothesis", "pytest"]
+_TRAINS = ["harness.execution.run", "torch._dynamo", "hypothesis", "pytest"]
 
 
 @contextmanager

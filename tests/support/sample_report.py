@@ -8,15 +8,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from harness.config.expansion.expand import declared_cells, expand
-from harness.config.expansion.members import Member
-from harness.config.parsing.declarations import table_ids
-from harness.config.specs.metrics import METRICS
-from harness.config.specs.pretraining import RandomEncoder
-from harness.config.specs.run_key import plain
+from harness.config.declarations import table_ids
+from harness.config.expand import declared_cells, expand
+from harness.config.members import Member
 from harness.reporting.layouts.table_layout import Layout, layout_ids, read_layout
 from harness.reporting.page import Report
 from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.specs.metrics import METRICS
+from harness.specs.pretraining import RandomEncoder
+from harness.specs.run_key import plain
 from harness.tracking.metric_log import Point
 from harness.tracking.record import Record, State
 from harness.tracking.store import Stored

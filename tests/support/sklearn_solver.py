@@ -13,7 +13,7 @@ from sklearn.linear_model import LogisticRegression
 from torch import Tensor
 
 from harness.data.storage.targets import DIFFICULT, PRESENT
-from harness.evaluation.logistic.solver import Fit, check, loss_of
+from harness.evaluation.logistic_regression.solver import Fit, check, loss_of
 
 Rows = tuple[NDArray[np.float64], NDArray[np.float64], int]  # weights, biases, iterations
 

@@ -12,11 +12,11 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.specs.pretraining import View
 from harness.data.storage.prepared_dataset import Dataset
+from harness.specs.pretraining import View
 from harness.training import batches
 from harness.training.batches import Feed, LookAhead, StreamFeed, TrainingBatch
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 CPU = torch.device("cpu")

@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 import torch
 
-from harness.config.specs.pretraining import Pretrain
 from harness.data.storage.prepared_dataset import Dataset
+from harness.specs.pretraining import Pretrain
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch
+from harness.training.distributed import Ranks
 from harness.training.invariants import LOOK_EVERY, FirstUpdates, InvariantError, inspect, loss_range
 from harness.training.pretraining import Pretraining
-from harness.training.process_group import Ranks
 from harness.training.state import State, SupervisedState, build_state, build_supervised
 from harness.training.step import Plan, update, update_supervised
 from tests.support.runs.own_methods import EXAMPLES, own

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 import torch
 
-from harness.config.specs.pretraining import Pretrain
 from harness.data.storage.prepared_dataset import Dataset
+from harness.specs.pretraining import Pretrain
 from harness.training import loop
 from harness.training.batch_plan import BatchPlan
 from harness.training.checkpoint import Checkpoints
+from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining, pretraining_task
-from harness.training.process_group import Ranks
 from harness.training.supervised import Supervised
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain, supervised
 from tests.support.runs.task_checks import same

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 import torch
 
-from harness.config.specs.pretraining import Pretrain
 from harness.data.storage.prepared_dataset import Dataset
+from harness.specs.pretraining import Pretrain
+from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
-from harness.training.process_group import Ranks
 from tests.support.runs.small_pretrainings import BYOL, mechanism, pretrain
 
 UPDATES = 40

@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expansion.expand import expand
-from harness.config.expansion.profile import read_profile
-from harness.config.parsing.declarations import profile_names, table_ids
-from harness.config.specs.datasets import DATASETS
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import expand
+from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.tasks.knn import online_images, online_knn
-from harness.launch.planning.cost_model import costs
+from harness.evaluation.knn import online_images, online_knn
 from harness.models.resnet import ResNet
+from harness.planning.cost_model import costs
+from harness.specs.datasets import DATASETS
+from harness.training.distributed import Ranks
 from harness.training.pretraining import MEASUREMENTS, Pretraining
-from harness.training.process_group import Ranks
 from tests.support.runs.recorded_run import run
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
@@ -70,7 +70,7 @@ def test_the_images_of_a_measurement(
 ) -> None:
     """Check that a measurement keeps to its limit, and that all digits are within the limit even for one epoch."""
     if most:
-        monkeypatch.setattr("harness.evaluation.tasks.knn.online_images", lambda _spec: most)
+        monkeypatch.setattr("harness.evaluation.knn.online_images", lambda _spec: most)
     encoder, seen = ResNet("resnet_tiny"), []
     encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
     online_knn(SPEC, digits, ONE, pytest.fail)(encoder)

@@ -12,7 +12,7 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.training import batches
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import SceneFeed
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 BATCH, TOTAL = 8, 20  # 20 updates of 8 images are more than one epoch of 120 images
 

@@ -11,8 +11,8 @@ import pytest
 import torch
 from torch import Tensor
 
+from harness.training.distributed import Ranks
 from harness.training.invariants import SLACK, inspect, loss_range
-from harness.training.process_group import Ranks
 from harness.training.state import State, build_state
 from harness.training.step import Plan, group_loss, update
 from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain

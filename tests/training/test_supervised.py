@@ -14,7 +14,7 @@ from safetensors.torch import load_file
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.byol_networks import classifier
 from harness.models.norm import SEEN, commit, norms
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 from harness.training.supervised import Supervised
 from tests.support.runs.small_pretrainings import supervised
 

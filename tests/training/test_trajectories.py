@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.pretraining import Pretrain
+from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.specs.pretraining import Pretrain
+from harness.training.distributed import Ranks
 from harness.training.pretraining import pretraining_task
-from harness.training.process_group import Ranks
 from tests.support import GOLDEN_FOLDER
 
 pytestmark = pytest.mark.usefixtures("float64")

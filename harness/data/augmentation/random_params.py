@@ -15,8 +15,8 @@ from itertools import permutations
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.config.specs.pretraining import View
 from harness.data.augmentation import philox
+from harness.specs.pretraining import View
 
 Integers = NDArray[np.int64]
 Floats = NDArray[np.float64]

@@ -10,12 +10,12 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.config.specs.datasets import RecordType
 from harness.core.devices import copied_together, host_memory
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import Draws
 from harness.data.storage.beton import Beton
 from harness.data.storage.targets import decode_labels
+from harness.specs.datasets import RecordType
 
 Integers = NDArray[np.int64]
 

@@ -16,7 +16,6 @@ from typing import Any
 
 import numpy as np
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.core.file_io import write_json
 from harness.core.parallel_map import parallel_map
@@ -24,6 +23,7 @@ from harness.data.raw_files.images import Encoded, encode
 from harness.data.storage.beton import NOTHING, ROW, BetonWriter, Sample, Written
 from harness.data.storage.prepared_dataset import FORMAT, Numbers
 from harness.data.storage.source import SPLITS, Source
+from harness.specs.datasets import Facts
 
 # a function that is called with the number of images prepared so far, and the total number
 Progress = Callable[[int, int], None]
@@ -139,7 +139,7 @@ class Intake:
 
 
 def examine(name: str, source: Source, facts: Facts) -> None:
-    """Compare a dataset with the properties in config/specs/datasets.py, before any image is read.
+    """Compare a dataset with the properties in specs/datasets.py, before any image is read.
 
     Raises DataError if the files belong to another dataset, are incomplete, or have inconsistent splits or labels.
     """

@@ -18,7 +18,6 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.config.specs.datasets import DATASETS, Facts, find_own
 from harness.core.errors import DataError
 from harness.core.file_io import write_durably
 from harness.data.preparation.convert import Intake, Journal, Progress, examine
@@ -48,6 +47,7 @@ from harness.data.storage.prepared_dataset import (
     split_id,
 )
 from harness.data.storage.source import SPLITS, Source, balanced_subset, listed
+from harness.specs.datasets import DATASETS, Facts, find_own
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.preparation.convert import Progress
@@ -25,6 +24,7 @@ from harness.data.storage.prepared_dataset import (
     load_list,
 )
 from harness.data.storage.source import SPLITS
+from harness.specs.datasets import Facts
 
 
 def check(name: str, directory: Path, progress: Progress) -> list[str]:

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.data.raw_files.matlab import read_matlab
 from harness.data.storage.source import SPLITS, Source
+from harness.specs.datasets import Facts
 
 Numbers = NDArray[np.int64]
 FEW = 5  # the largest number of names that an error message lists

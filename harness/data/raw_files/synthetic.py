@@ -20,9 +20,9 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.config.specs.datasets import STAND_IN_CLASSES, Facts
 from harness.data.augmentation import philox
 from harness.data.storage.source import SPLITS
+from harness.specs.datasets import STAND_IN_CLASSES, Facts
 
 _KEY = (0x57A2D1, 0)  # key of the random number generator; views use other keys
 

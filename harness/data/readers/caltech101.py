@@ -10,11 +10,11 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.config.specs.datasets import Facts
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, Listing, home
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced
+from harness.specs.datasets import Facts
 
 WHERE = "CaltechDATA (https://data.caltech.edu/records/mzrjq-6wc02: caltech-101.zip)"
 # the classes that `stand_in` generates

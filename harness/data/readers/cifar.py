@@ -16,13 +16,13 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.config.specs.datasets import Facts
 from harness.core.restricted_pickle import ARRAYS, PickleError, RefusedError, read_pickle
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, Numbers, home
 from harness.data.raw_files.images import FORMATS
 from harness.data.raw_files.synthetic import picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced, hold_out_random
+from harness.specs.datasets import Facts
 
 WHERE = "the CIFAR page of Toronto (https://www.cs.toronto.edu/~kriz/cifar.html) or, as parquet files, Hugging Face"
 SIDE = 32  # height and width of an image in pixels

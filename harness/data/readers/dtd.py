@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.config.specs.datasets import Facts
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source
+from harness.specs.datasets import Facts
 
 WHERE = "the DTD page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/dtd/)"
 CLASSES = ("banded", "blotchy", "braided", "bubbly", "zigzagged")  # the classes that `stand_in` generates

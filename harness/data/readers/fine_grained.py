@@ -24,11 +24,11 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.config.specs.datasets import Facts
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, png, put, samples
 from harness.data.storage.source import Source, hold_out_balanced, hold_out_random
+from harness.specs.datasets import Facts
 
 WHERE_AIRCRAFT = "the FGVC-Aircraft page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/fgvc-aircraft/)"
 AIRCRAFT_CLASSES = (

@@ -20,13 +20,13 @@ from pathlib import Path, PurePosixPath
 
 import numpy as np
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.archives import Archive, located, members
 from harness.data.raw_files.folders import Folder, Numbers, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced, last_by_md5
+from harness.specs.datasets import Facts
 
 WHERE = (
     "https://image-net.org/download-images (ILSVRC2012: the training and validation images and the devkit), "

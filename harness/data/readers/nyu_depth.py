@@ -23,7 +23,6 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, Numbers, joined
@@ -31,6 +30,7 @@ from harness.data.raw_files.matlab import array_of, check_size
 from harness.data.raw_files.synthetic import picture, samples
 from harness.data.storage.source import SPLITS, Source, hold_out_random
 from harness.data.storage.targets import encode_depth
+from harness.specs.datasets import Facts
 
 WHERE = "the h5 archive nyudepthv2.tar.gz of MIT's FastDepth (http://datasets.lids.mit.edu/nyudepthv2/)"
 

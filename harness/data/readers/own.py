@@ -18,11 +18,11 @@ from typing import Any
 
 import numpy as np
 
-from harness.config.specs.datasets import CONTENT, Facts
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.folders import read_bytes
 from harness.data.storage.source import SPLITS, Source
+from harness.specs.datasets import CONTENT, Facts
 
 # the names of folders and files that contain a split
 PARTS = {"train": "train", "val": "valid", "valid": "valid", "validation": "valid", "test": "test"}

@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from harness.config.specs.datasets import Facts
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced
+from harness.specs.datasets import Facts
 
 WHERE = "the Places2 page of MIT (http://places2.csail.mit.edu/download.html), Places365-Standard"
 # the classes that `stand_in` generates

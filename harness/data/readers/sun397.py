@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.config.specs.datasets import Facts
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced
+from harness.specs.datasets import Facts
 
 WHERE = "the SUN397 page of Princeton (https://vision.princeton.edu/projects/2010/SUN/: SUN397.tar.gz, Partitions.zip)"
 CLASSES = (  # the classes that `stand_in` generates

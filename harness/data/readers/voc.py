@@ -21,7 +21,6 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.core.file_io import read_bounded
 from harness.data.raw_files.archives import located
@@ -38,6 +37,7 @@ from harness.data.storage.targets import (
     encode_labels,
     encode_mask,
 )
+from harness.specs.datasets import Facts
 
 
 class Scene(NamedTuple):

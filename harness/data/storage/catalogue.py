@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.config.parsing.from_dict import unknown
-from harness.config.specs.datasets import DATASETS, STAND_IN, Facts
 from harness.core.errors import DataError
+from harness.core.from_dict import unknown
 from harness.data.storage.source import Source
+from harness.specs.datasets import DATASETS, STAND_IN, Facts
 
 
 @dataclass(frozen=True)

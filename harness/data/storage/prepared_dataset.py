@@ -12,12 +12,12 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.config.specs.datasets import Facts
 from harness.core.errors import DataError
 from harness.core.file_io import write_durably
 from harness.data.storage.beton import Beton
 from harness.data.storage.catalogue import facts_of, prepare_command
 from harness.data.storage.source import SPLITS
+from harness.specs.datasets import Facts
 
 FORMAT = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
 FILE = "manifest.json"

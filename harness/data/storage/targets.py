@@ -13,8 +13,8 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.config.specs.datasets import RecordType
 from harness.core.errors import DataError
+from harness.specs.datasets import RecordType
 
 # DIFFICULT means that all objects of the class in an image are marked as difficult to recognise
 PRESENT, DIFFICULT, ABSENT = 1, 0, -1

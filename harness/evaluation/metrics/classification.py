@@ -8,10 +8,10 @@ from typing import Protocol
 import torch
 from torch import Tensor
 
-from harness.config.specs.datasets import RecordType
 from harness.core.errors import DataError
 from harness.data.storage.targets import DIFFICULT, PRESENT
-from harness.training.process_group import Ranks
+from harness.specs.datasets import RecordType
+from harness.training.distributed import Ranks
 
 TOP = (1, 5)
 RECALLS = 10  # precision is measured at eleven values of recall, from 0 to 1 in steps of 1/10

@@ -16,7 +16,7 @@ from torchvision.ops import box_iou
 from harness.core.errors import DataError
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, VOID
 from harness.evaluation.metrics.classification import average_precision
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 OVERLAP = 0.5
 

@@ -12,10 +12,10 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.config.specs.metrics import METRICS
 from harness.reporting.figures.matplotlib_figure import DPI, GREY, MARKERS, PAGE, PALETTE, saved
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.aggregate import CellNumber, Table
+from harness.specs.metrics import METRICS
 
 COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", "collapsed")
 SQUARE, ROW = 3.6, 0.14  # the least height of the figure, and the height of a table in the ranking, in inches

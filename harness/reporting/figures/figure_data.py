@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
-from harness.config.parsing.from_dict import unknown
-from harness.config.parsing.yaml_document import Document
+from harness.config.yaml_document import Document
 from harness.core.file_io import write_whole
+from harness.core.from_dict import unknown
 from harness.reporting.figures.learning_curves import Curve, Curves
 from harness.reporting.layouts.figure_layout import Dot, Figure, Look, Panel, Series, Through, read_figure
 from harness.reporting.layouts.table_layout import cells_of

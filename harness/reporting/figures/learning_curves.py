@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
-from harness.config.expansion.members import Expansion
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Pretrain
+from harness.config.members import Expansion
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import Point
 from harness.tracking.record import FINISHED
 from harness.tracking.results import Results

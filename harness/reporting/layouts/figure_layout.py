@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Literal
 
-from harness.config.parsing.declarations import paper_order, project_root, read_as
-from harness.config.parsing.from_dict import unknown
-from harness.config.parsing.yaml_document import Document, read_yaml
-from harness.config.specs.metrics import METRICS
+from harness.config.declarations import paper_order, project_root, read_as
+from harness.config.yaml_document import Document, read_yaml
+from harness.core.from_dict import unknown
+from harness.specs.metrics import METRICS
 
 
 @dataclass(frozen=True, kw_only=True)

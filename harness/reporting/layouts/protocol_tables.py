@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.pretraining import View
+from harness.config.expand import expand
+from harness.specs.pretraining import View
 
 
 @dataclass(frozen=True)

@@ -7,17 +7,17 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from harness.config.expansion.expand import UNTRAINED, declared_cells
-from harness.config.expansion.members import Expansion, Member, training
-from harness.config.parsing.declarations import named_file, read_table
-from harness.config.parsing.search_space import Search
-from harness.config.parsing.sweeps import SweepFile, as_table, is_method, method_title, varied
-from harness.config.parsing.yaml_document import Document
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.kinds import held_out_name
-from harness.config.specs.metrics import METRICS
+from harness.config.declarations import named_file, read_table
+from harness.config.expand import UNTRAINED, declared_cells
+from harness.config.members import Expansion, Member, training
+from harness.config.search_space import Search
+from harness.config.sweeps import SweepFile, as_table, is_method, method_title, varied
+from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import LabelValue, Layout, PaperNumber, Row, read_layout
+from harness.specs.base import held_out_name
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import METRICS
 
 METHOD = "method"  # the column that names recipes and own methods
 ENCODER = "encoder"  # the column that names imported encoders

@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from typing import Any, ClassVar, Self, get_type_hints
 
-from harness.config.parsing.declarations import paper_order, project_root, read_as
-from harness.config.parsing.from_dict import unknown
-from harness.config.parsing.yaml_document import Document, read_yaml
-from harness.config.specs.metrics import METRICS
-from harness.config.specs.pretraining import Pretrain
+from harness.config.declarations import paper_order, project_root, read_as
+from harness.config.yaml_document import Document, read_yaml
+from harness.core.from_dict import unknown
 from harness.reporting.layouts.protocol_tables import described_cells
+from harness.specs.metrics import METRICS
+from harness.specs.pretraining import Pretrain
 
 LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]

@@ -9,14 +9,14 @@ from functools import partial, reduce
 from statistics import mean
 from typing import TYPE_CHECKING, Any, Literal
 
-from harness.config.expansion.expand import UNTRAINED
-from harness.config.expansion.members import Expansion, Member, Replaced
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.metrics import METRICS
-from harness.config.specs.pretraining import Pretrain
+from harness.config.expand import UNTRAINED
+from harness.config.members import Expansion, Member, Replaced
 from harness.reporting.layouts.protocol_tables import COUNTED, Prepared, described
 from harness.reporting.layouts.table_layout import Layout, PaperNumber, cells_of
 from harness.reporting.tables.replacements import equal_cells, scale_here, telling
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import METRICS
+from harness.specs.pretraining import Pretrain
 from harness.tracking.results import Results
 from harness.tracking.store import Stored
 

@@ -6,8 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from harness.config.expansion.expand import UNTRAINED
-from harness.config.specs.metrics import METRICS
+from harness.config.expand import UNTRAINED
 from harness.reporting.layouts.protocol_tables import CONFIGURED, COUNTED
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber, Table
@@ -21,6 +20,7 @@ from harness.reporting.tables.grid import (
     marked_for,
     ours_text,
 )
+from harness.specs.metrics import METRICS
 
 if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
     from harness.reporting.tables.agreement import Correlation

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from harness.config.specs.metrics import METRICS
 from harness.reporting.layouts.table_layout import LabelValue, Leaf, Row, cells_of
 from harness.reporting.tables.aggregate import CellNumber, Table
+from harness.specs.metrics import METRICS
 
 HALF_RANGE_SHOWN = 0.25  # half-ranges up to 0.25 points are not printed, as in the paper
 COLLAPSED = "†"

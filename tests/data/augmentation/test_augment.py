@@ -10,9 +10,9 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.specs.pretraining import View
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, centre, crop_flip, draw, unchanged
+from harness.specs.pretraining import View
 from tests.support import GOLDEN_FOLDER
 
 Channels = tuple[float, float, float]

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 import torch
 
-from harness.config.specs.pretraining import View
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ORDERS, Draws, draw
+from harness.specs.pretraining import View
 from tests.support import GOLDEN_FOLDER
 
 colour = pytest.importorskip("harness.data.augmentation.augment_numba", exc_type=ImportError)

@@ -10,10 +10,10 @@ import torch
 from torch import Tensor
 from torchvision.transforms.v2 import RandAugment
 
-from harness.config.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.data.augmentation import augment
 from harness.data.augmentation.randaugment import randaugment
 from harness.data.augmentation.random_params import OPERATIONS, crop_flip, draw
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 NAMES = tuple(RandAugment._AUGMENTATION_SPACE)
 VIEW = replace(crop_flip((0.08, 1.0), 0.5), operations=2, magnitude=9)

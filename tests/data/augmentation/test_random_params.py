@@ -12,11 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.stats import chisquare
 
-from harness.config.parsing.declarations import project_root
-from harness.config.parsing.from_dict import structure
-from harness.config.specs.pretraining import View, Views
+from harness.config.declarations import project_root
+from harness.core.from_dict import structure
 from harness.data.augmentation import randaugment
 from harness.data.augmentation.random_params import OPERATIONS, Draws, centre, centre_whole, crop_flip, draw
+from harness.specs.pretraining import View, Views
 
 MANY = 20_000
 RANGES = {

@@ -16,7 +16,6 @@ import torch
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from harness.config.specs.pretraining import View
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, centre, draw
@@ -26,6 +25,7 @@ from harness.data.loading.sampler import Stream
 from harness.data.raw_files.synthetic import jpeg, picture
 from harness.data.storage.beton import Beton, Sample, write
 from harness.data.storage.prepared_dataset import Dataset
+from harness.specs.pretraining import View
 
 pytestmark = [pytest.mark.ffcv, pytest.mark.timeout(120)]
 BATCH, SIZE, IMAGES = 16, 32, 100

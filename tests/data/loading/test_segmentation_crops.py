@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.config.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.data.loading.segmentation_crops import CentralCrop, MaskCrop, MaskCrops, RandomCrop, cut, mirrored
 from harness.data.storage.targets import VOID, encode_mask
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 CPU = torch.device("cpu")
 

@@ -17,7 +17,6 @@ from typing import Any
 import numpy as np
 import pytest
 
-from harness.config.specs.datasets import DATASETS, Facts
 from harness.core.errors import DataError
 from harness.data.preparation import convert
 from harness.data.preparation import prepare as room
@@ -27,6 +26,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.catalogue import CATALOGUE, Entry
 from harness.data.storage.prepared_dataset import hash_of, open_dataset
 from harness.data.storage.source import Image, Source
+from harness.specs.datasets import DATASETS, Facts
 from tests.support import small_disk
 
 FACTS = Facts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")

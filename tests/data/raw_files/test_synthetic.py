@@ -11,8 +11,8 @@ import torch
 from PIL import Image
 from sklearn.linear_model import LogisticRegression
 
-from harness.config.specs.datasets import DATASETS, STAND_IN_CLASSES, STAND_IN_PER_CLASS
 from harness.data.raw_files.synthetic import jpeg, picture, png, samples
+from harness.specs.datasets import DATASETS, STAND_IN_CLASSES, STAND_IN_PER_CLASS
 
 TRAIN, TEST = 40, 20  # number of training and test pictures in each class
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from torchvision import datasets
 
-from harness.config.specs.datasets import DATASETS, Facts
 from harness.data.storage.catalogue import CATALOGUE
 from harness.data.storage.source import Source
+from harness.specs.datasets import DATASETS, Facts
 
 Images = set[tuple[str, int]]
 # the splits of torchvision and the corresponding splits of our reader, if there is no official validation split

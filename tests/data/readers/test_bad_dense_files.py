@@ -16,11 +16,11 @@ from PIL import Image
 from scipy.io import loadmat, savemat
 
 from harness.cli import main
-from harness.config.specs.datasets import DATASETS
 from harness.data.loading.dense_loader import Scenes
 from harness.data.readers import nyu_depth, voc
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.targets import decode_depth, encode_mask
+from harness.specs.datasets import DATASETS
 
 WRITERS = {
     "voc2007-boxes": voc.stand_in_boxes,

@@ -17,11 +17,11 @@ import pyarrow.parquet as pq
 import pytest
 from torchvision import datasets
 
-from harness.config.specs.datasets import DATASETS, Facts
 from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import jpeg, png
 from harness.data.readers.cifar import read_cifar10, read_cifar100, stand_in_cifar10, stand_in_cifar100
 from harness.data.storage.source import Source
+from harness.specs.datasets import DATASETS, Facts
 
 TEN, HUNDRED = DATASETS["cifar10-stand-in"], DATASETS["cifar100-stand-in"]
 Reader = Callable[[Path, Facts], Source]

@@ -7,10 +7,10 @@ import hashlib
 import numpy as np
 import pytest
 
-from harness.config.specs.datasets import DATASETS
 from harness.data.readers.digits import digits, divide, enlarge
 from harness.data.storage.prepared_dataset import split_id
 from harness.data.storage.source import Source
+from harness.specs.datasets import DATASETS
 
 
 @pytest.fixture(scope="module")

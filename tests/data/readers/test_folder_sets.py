@@ -14,11 +14,11 @@ import numpy as np
 import pytest
 from numpy.lib.recfunctions import repack_fields
 
-from harness.config.specs.datasets import DATASETS, Facts
 from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import jpeg, picture
 from harness.data.storage.catalogue import CATALOGUE
 from harness.data.storage.source import Source
+from harness.specs.datasets import DATASETS, Facts
 
 SETS = ("food101", "birdsnap", "sun397", "cars", "aircraft", "dtd", "pets", "caltech101", "flowers")
 RANDOM = ("birdsnap", "cars")  # in these datasets, the held-out images are selected without regard to classes

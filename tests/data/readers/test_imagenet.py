@@ -17,10 +17,10 @@ import pytest
 from scipy.io import savemat
 from torchvision.datasets import ImageFolder
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.readers.imagenet import WNIDS, read, stand_in, stand_in_parquet
 from harness.data.storage.source import Source
+from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["imagenet-stand-in"]
 

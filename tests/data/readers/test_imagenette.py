@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from torchvision.datasets import ImageFolder
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.readers.imagenet import read_imagenette, stand_in_imagenette
+from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["imagenette-stand-in"]
 

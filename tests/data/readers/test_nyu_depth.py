@@ -11,10 +11,10 @@ import h5py
 import numpy as np
 import pytest
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.readers.nyu_depth import read, stand_in
 from harness.data.storage.targets import check, decode_depth
+from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["nyu-depth-stand-in"]
 

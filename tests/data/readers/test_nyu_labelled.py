@@ -13,11 +13,11 @@ import numpy as np
 import pytest
 from scipy.io import loadmat, savemat
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.preparation.convert import Intake
 from harness.data.readers.nyu_depth import FRAMES, LISTS, read_labelled, stand_in_labelled
 from harness.data.storage.targets import decode_depth
+from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["nyu-depth-labelled-stand-in"]
 COUNT = 40

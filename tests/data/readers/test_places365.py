@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from torchvision.datasets import Places365
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.readers.places365 import CATEGORIES, read, stand_in
+from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["places365-stand-in"]
 

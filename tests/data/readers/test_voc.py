@@ -13,7 +13,6 @@ from PIL import Image
 from scipy.io import loadmat
 from torchvision.datasets import SBDataset, VOCDetection, VOCSegmentation
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.readers.voc import (
     CLASSES,
@@ -27,6 +26,7 @@ from harness.data.readers.voc import (
 )
 from harness.data.storage.source import Source
 from harness.data.storage.targets import check, decode_boxes, decode_labels, decode_mask, encode_mask
+from harness.specs.datasets import DATASETS
 
 LABELS, BOXES, MASKS = (DATASETS[f"{name}-stand-in"] for name in ("voc2007", "voc2007-boxes", "voc2012"))
 SIZES = {"train": 120, "valid": 30, "test": 50}

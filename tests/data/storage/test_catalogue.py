@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.specs.datasets import DATASETS, LONGEST_SIDES, REAL, STAND_IN, STAND_IN_PER_CLASS
 from harness.core.errors import DataError
 from harness.data.preparation.convert import examine
 from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of, full_name, generated, prepare_command
 from harness.data.storage.source import SPLITS
+from harness.specs.datasets import DATASETS, LONGEST_SIDES, REAL, STAND_IN, STAND_IN_PER_CLASS
 
 
 def test_every_dataset_has_an_entry() -> None:

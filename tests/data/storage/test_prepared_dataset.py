@@ -11,12 +11,12 @@ from typing import Any
 import numpy as np
 import pytest
 
-from harness.config.specs.datasets import DATASETS
 from harness.core.errors import DataError
 from harness.data.preparation.prepare import prepare
 from harness.data.readers.digits import digits as digits_source
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.specs.datasets import DATASETS
 
 
 def silent(_line: str) -> None:

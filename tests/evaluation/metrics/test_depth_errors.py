@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import Tensor
 
-from harness.config.specs.metrics import METRICS
 from harness.core.errors import DataError
 from harness.evaluation.metrics.dense import DepthTally
-from harness.training.process_group import Ranks
+from harness.specs.metrics import METRICS
+from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")
 

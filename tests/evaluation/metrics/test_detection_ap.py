@@ -14,7 +14,7 @@ from torch import Tensor
 from harness.core.errors import DataError
 from harness.data.storage.targets import ABSENT, BOX, DIFFICULT, PRESENT
 from harness.evaluation.metrics.dense import BoxTally, judge
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")
 Box = tuple[int, int, int, int]  # left, top, right, bottom, as in prepared datasets

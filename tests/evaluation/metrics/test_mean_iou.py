@@ -13,7 +13,7 @@ from torch import Tensor
 from harness.core.errors import DataError
 from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.dense import MaskTally
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")
 

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Pretrain
+from harness.config.expand import expand
 from harness.reporting.figures.learning_curves import Curve, Curves
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Pretrain
 from tests.support.generated_results import Generated, curve_rule, done, steps
 
 LOSS = "pretrain.loss"

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.specs.metrics import METRICS
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.figure_layout import figure_ids, read_figure
+from harness.specs.metrics import METRICS
 
 GOOD = """figure: t
 caption: A test

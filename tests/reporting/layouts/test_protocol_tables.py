@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Pretrain
+from harness.config.expand import expand
 from harness.reporting.layouts.protocol_tables import Prepared, described
 from harness.reporting.layouts.table_layout import read_layout
 from harness.reporting.tables.aggregate import build_table
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Pretrain
 
 
 def test_the_augmentations_are_those_of_table_6() -> None:

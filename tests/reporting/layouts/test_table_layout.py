@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import declared_cells
-from harness.config.parsing.declarations import table_ids
+from harness.config.declarations import table_ids
+from harness.config.expand import declared_cells
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import PaperNumber, cells_of, layout_ids, read_layout
 from tests.support import copy_declarations
@@ -57,8 +57,8 @@ def test_the_numbers_of_table_5b() -> None:
 
 def test_the_labels_of_a_row_match_its_objective() -> None:
     """Check that the labels of each row of Table 5b match the loss with which its networks are trained."""
-    from harness.config.expansion.expand import expand  # noqa: PLC0415
-    from harness.config.specs.pretraining import Pretrain  # noqa: PLC0415
+    from harness.config.expand import expand  # noqa: PLC0415
+    from harness.specs.pretraining import Pretrain  # noqa: PLC0415
 
     layout = read_layout("5b", declared_cells("5b"))
     rows = {row["cell"]: row for row in layout.rows}

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expansion.expand import declared_cells, expand
+from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.table_layout import PaperNumber, layout_ids, read_layout
 from harness.reporting.tables.aggregate import SeedResult, Table, aggregate, build_table, collect
 from harness.reporting.tables.footer import footer

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expansion.expand import expand
-from harness.config.expansion.members import Member
+from harness.config.expand import expand
+from harness.config.members import Member
 from harness.reporting.provenance import provenance
 from harness.reporting.tables.aggregate import collect
 from harness.tracking.results import Live

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import pytest
 
-from harness.config.expansion.expand import declared_cells, expand
-from harness.config.parsing.declarations import table_ids
+from harness.config.declarations import table_ids
+from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.table_layout import layout_ids, read_layout
 from harness.reporting.tables.aggregate import Table, build_table, collect
 from harness.reporting.tables.files import render_markdown

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.config.expansion.expand import declared_cells, expand
+from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.figure_layout import read_figure
 from harness.reporting.layouts.table_layout import cells_of, read_layout
 from harness.reporting.tables.aggregate import Table, build_table, collect

@@ -10,15 +10,15 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from harness.config.specs.datasets import Facts
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.logistic.solver import Fit
-from harness.evaluation.protocol.feature_cache import FeatureStore
-from harness.evaluation.tasks.logistic_transfer import Solver, TransferEvaluation
-from harness.kinds.logistic import FrozenData, Logistic, Strengths
+from harness.evaluation.feature_cache import FeatureStore
+from harness.evaluation.logistic import Solver, TransferEvaluation
+from harness.evaluation.logistic_regression.solver import Fit
 from harness.models.resnet import ResNet
+from harness.specs.datasets import Facts
+from harness.specs.logistic import FrozenData, Logistic, Strengths
 from harness.training import loop
-from harness.training.process_group import Ranks, world_and_rank
+from harness.training.distributed import Ranks, world_and_rank
 from tests.support.sklearn_solver import fit_path_sklearn
 
 CPU = torch.device("cpu")

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, Literal
 
-from harness.config.specs.costs import PARAMETER_BYTES, Costs, Work
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.kinds import Declaration, Evaluation, Metric, Spec, register
-from harness.kinds.logistic import FrozenData
+from harness.specs.base import Declaration, Evaluation, Metric, Spec, register
+from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.datasets import DATASETS
+from harness.specs.logistic import FrozenData
 
 if TYPE_CHECKING:
-    from harness.launch.execution.active_run import ActiveRun
+    from harness.execution.active_run import ActiveRun
     from harness.tracking.record import Record
 
 
@@ -38,9 +38,9 @@ class NearestMean(Evaluation, Declaration):
     def evaluate(self, run: ActiveRun) -> Record:
         import torch  # noqa: PLC0415
 
-        from harness.evaluation.protocol.feature_cache import FeatureStore  # noqa: PLC0415
-        from harness.evaluation.protocol.seal import Seal, take  # noqa: PLC0415
-        from harness.launch.execution.active_run import load_encoder  # noqa: PLC0415
+        from harness.evaluation.feature_cache import FeatureStore  # noqa: PLC0415
+        from harness.evaluation.seal import Seal, take  # noqa: PLC0415
+        from harness.execution.active_run import load_encoder  # noqa: PLC0415
 
         encoder, size = load_encoder(run.runs, self.subject), self.data.image_size
         store = FeatureStore(run.folder / "features", encoder, run.dataset, size, run.ranks, run.observer.note)

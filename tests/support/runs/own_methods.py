@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from harness.config.parsing.method_file import method_settings
-from harness.config.specs.pretraining import Method, Pretrain
+from harness.config.method_file import method_settings
+from harness.specs.pretraining import Method, Pretrain
 from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import pretrain
 

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
-from harness.training.process_group import Ranks
+from harness.training.distributed import Ranks
 
 
 class Ranked(loop.Task, Protocol):

@@ -8,8 +8,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from harness.config.specs.datasets import DATASETS
-from harness.config.specs.pretraining import Data, Model, Objective, Optimizer, Pretrain, Schedule, View, Views
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Data, Model, Objective, Optimizer, Pretrain, Schedule, View, Views
 
 SIZE = 16
 IMAGES = 64

@@ -14,18 +14,18 @@ import numpy as np
 import pytest
 import torch
 
-from harness.config.expansion.expand import expand
-from harness.config.specs.pretraining import Pretrain
+from harness.config.expand import expand
 from harness.core.devices import copied_together, host_memory
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.tasks.linear import LinearEvaluation
-from harness.kinds.linear import Linear
+from harness.evaluation.linear import LinearEvaluation
 from harness.models.norm import set_views
 from harness.models.resnet import ResNet
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
 from harness.training import invariants
 from harness.training.checkpoint import Checkpoints
+from harness.training.distributed import Ranks
 from harness.training.pretraining import pretraining_task
-from harness.training.process_group import Ranks
 from harness.training.state import State, build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import on_two_ranks

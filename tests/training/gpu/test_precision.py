@@ -10,11 +10,11 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.specs.pretraining import Pretrain
 from harness.core.errors import ConfigError
-from harness.training.gpu import precision
-from harness.training.gpu.precision import prepare_device
-from harness.training.process_group import Ranks
+from harness.specs.pretraining import Pretrain
+from harness.training import precision
+from harness.training.distributed import Ranks
+from harness.training.precision import prepare_device
 from harness.training.state import State, build_state
 from harness.training.step import Plan, group_loss, update
 from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain

@@ -13,7 +13,7 @@ import pytest
 import torch
 
 from bench.step import MOVED, PHASES, busy_ms
-from harness.launch.machines import machine_named
+from harness.planning.machines import machine_named
 from tests.support import CHECKOUT
 
 pytestmark = pytest.mark.timeout(900)

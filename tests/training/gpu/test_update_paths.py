@@ -14,12 +14,12 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.config.specs.pretraining import Precision, Pretrain
 from harness.models.norm import BatchNorm
 from harness.models.resnet import recompute
-from harness.training.gpu.compiled_networks import compile_networks
-from harness.training.gpu.precision import networks_precision
-from harness.training.process_group import Ranks
+from harness.specs.pretraining import Precision, Pretrain
+from harness.training.compilation import compile_networks
+from harness.training.distributed import Ranks
+from harness.training.precision import networks_precision
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import on_two_ranks

@@ -1,0 +1,150 @@
+"""Describe the runs that `expand` derives from a table and its cells."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from harness.config.declarations import OF_EVALUATION
+from harness.specs.base import Declaration, Run, Spec, Subject
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import by_dotted_name, plain
+
+
+@dataclass(frozen=True)
+class Replaced:
+    """A setting that a profile has changed: its dotted name, the paper's value, and the profile's value.
+
+    `tuned` means that the profile sets this value only for certain cells.
+    """
+
+    setting: str
+    paper: Any
+    here: Any
+    tuned: bool = False
+
+
+@dataclass(frozen=True)
+class Member:
+    """The runs for one seed of a cell: the training of an encoder, and its evaluation.
+
+    A run can belong to several cells.
+
+    Attributes:
+        seed: the seed of the encoder, or the seed of the evaluation in a table with `seeds_of: evaluation`.
+        evaluation: the evaluation, or the training itself if the cell only shows metrics of the training.
+        declared: the evaluation as declared, without the key of its encoder; None if there is only a training.
+        replaced: the settings of encoder and evaluation that the profile changed.
+        candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
+
+    """
+
+    table: str
+    cell: str
+    seed: int
+    subject: Subject
+    subject_key: str
+    evaluation: Run
+    evaluation_key: str
+    declared: Declaration | None
+    replaced: tuple[Replaced, ...]
+    candidates: tuple[Run, ...] = ()
+
+    @property
+    def at_paper_scale(self) -> bool:
+        """Return whether the profile changed no settings, so that the result is comparable with the paper's number."""
+        return not self.replaced
+
+    @property
+    def pretraining(self) -> Pretrain | None:
+        """Return the training of the encoder that is evaluated; None if the encoder is untrained or imported."""
+        return self.subject if isinstance(self.subject, Pretrain) else None
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """Return all settings of the encoder and of its evaluation, by dotted name."""
+        of_evaluation = by_dotted_name(plain(self.declared) or {}, OF_EVALUATION)
+        return {**dict(by_dotted_name(plain(self.subject))), **dict(of_evaluation)}
+
+    @property
+    def condition(self) -> tuple[Spec, ...]:
+        """Return a value that is equal for runs that process images in the same way, even if their settings differ."""
+        return tuple(spec.condition() for spec in (self.subject, *self.candidates, self.evaluation))
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """Return the keys of the cell's runs without repetitions, in the order in which the runs are executed."""
+        candidates = self.evaluation.needs if self.candidates else ()
+        return tuple(dict.fromkeys((self.subject_key, *candidates, self.evaluation_key)))
+
+    @property
+    def specs(self) -> dict[str, Spec]:
+        """Return the complete settings of each run, by run key."""
+        return dict(zip(self.keys, (self.subject, *self.candidates, self.evaluation), strict=False))
+
+
+@dataclass(frozen=True)
+class Expansion:
+    """All cells and runs of a table, at the scale that a profile defines.
+
+    Attributes:
+        seeds: the seeds that are used; the user can request fewer or more seeds than the table declares.
+        cells: the ids of the cells in the order of the table's file. The cell `untrained`, which a profile can add, is
+            last.
+        seeds_declared: the largest number of seeds that any cell declares.
+        own: whether this is a sweep of the user, and not a table of the papers.
+        tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
+        note: what the profile says about this table; usually nothing.
+        stopped: the keys of trainings that a search has stopped early, with their numbers of updates.
+
+    """
+
+    table: str
+    profile: str
+    seeds: tuple[int, ...]
+    cells: tuple[str, ...]
+    members: tuple[Member, ...]
+    seeds_declared: int
+    own: bool = False
+    tuned_on: tuple[str, ...] | None = None
+    note: str = ""
+    stopped: Mapping[str, int] = field(default_factory=dict)
+
+    @property
+    def name(self) -> str:
+        """Return the name by which commands address the table, such as `table5b`, or the name of the sweep."""
+        return self.table if self.own else f"table{self.table}"
+
+    def runs(self) -> dict[str, Run]:
+        """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
+
+        Each run comes after the runs on which it depends. The best of several candidates is chosen before those of the
+        next cell are trained, so that only a few of their networks are on disk at the same time.
+
+        Imported and untrained encoders are not included, because nothing is executed for them. Trainings that a search
+        has stopped early are not needed either, nor are their evaluations.
+        """
+        needed = (member for member in self.members if member.subject_key not in self.stopped)
+        specs = {key: spec for member in needed for key, spec in member.specs.items()}
+        runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, Run)]
+        return dict(sorted(runs, key=lambda run: not run[1].pretrains))
+
+    def subjects(self) -> dict[str, Subject]:
+        return {member.subject_key: member.subject for member in self.members}
+
+
+def training(trained: Sequence[Pretrain], members: Sequence[Member]) -> str:
+    """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
+    epochs = sorted({subject.schedule.epochs for subject in trained})
+    span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
+    datasets = dict.fromkeys(subject.data.dataset for subject in trained)
+    others = dict.fromkeys(
+        one.evaluation.data.dataset for one in members if one.evaluation.data.dataset not in datasets
+    )
+    on = f"{span} epochs on {' and '.join(datasets)}"
+    return f"{on}, evaluated on {_few(list(others))}" if others else on
+
+
+def _few(names: Sequence[str]) -> str:
+    return " and ".join(names) if len(names) < 3 else f"{names[0]} and {len(names) - 1} more"

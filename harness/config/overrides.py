@@ -1,0 +1,173 @@
+"""Build the settings of a run from a YAML file, the changes that table cells and profiles make, and default values."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import fields, is_dataclass
+from functools import cache
+from typing import Any, TypeVar, get_type_hints
+
+from harness.config.declarations import named_file
+from harness.config.method_file import SETTINGS
+from harness.config.site_settings import data_folder
+from harness.config.yaml_document import Document
+from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError, structure, unknown
+from harness.specs.datasets import DATASETS, find_own
+
+T = TypeVar("T")
+
+
+class Layers:
+    """The values of a YAML file, some of which can be replaced by table cells and profiles.
+
+    Error messages name the file and line that set the wrong value. Values are replaced but never modified in place, so
+    a copy can share them with the original.
+    """
+
+    def __init__(self, document: Document, drop: tuple[str, ...] = ()) -> None:
+        self._data = {name: value for name, value in document.data.items() if name not in drop}
+        self._base = document
+        self._where: dict[str, str] = {}
+
+    def copy(self) -> Layers:
+        other = Layers(self._base)
+        other._data = self._data
+        other._where = dict(self._where)
+        return other
+
+    def where(self, key: str) -> str:
+        probe = key
+        while probe:
+            if probe in self._where:
+                return self._where[probe]
+            probe = probe[: max(probe.rfind("."), probe.rfind("["), 0)]
+        return self._base.where(key)
+
+    def get(self, key: str) -> Any:
+        value: Any = self._data
+        for name in key.split("."):
+            value = value[name]
+        return value
+
+    def has(self, key: str) -> bool:
+        try:
+            self.get(key)
+        except (KeyError, TypeError):
+            return False
+        return True
+
+    def set(self, key: str, value: Any, where: str) -> None:
+        """Replace the value of an existing dotted key; raise ConfigError if the key does not exist."""
+        target: Any = self._data
+        for name in key.split("."):
+            target = _child(target, name, key, where)
+        if key.startswith(f"{SETTINGS}."):  # the type of a method's setting is the type of its default
+            try:
+                value = structure(type(target), value, key)
+            except StructureError as error:
+                raise ConfigError(f"{where}: {error}") from None
+        self._data = _replaced(self._data, key.split("."), value)
+        self._where = {k: v for k, v in self._where.items() if k != key and not k.startswith(f"{key}.")}
+        self._where[key] = where
+
+    def include(self, key: str, document: Document, part: str = "") -> None:
+        """Replace the value of a key by the content of another file, or by a part of it.
+
+        If the new value is wrong, the error message names the line in the file that contains the value.
+        """
+        self.set(key, document.data[part] if part else document.data, document.where(part))
+        prefix = f"{part}." if part else ""
+        below = {child.removeprefix(prefix): child for child in document.lines if child and child.startswith(prefix)}
+        self._where |= {f"{key}.{short}": document.where(child) for short, child in below.items()}
+
+    def add(self, key: str, value: Any) -> None:
+        """Add a key that no file may set, such as the seed or a property of the dataset."""
+        *parents, last = key.split(".")
+        target: Any = self._data
+        for name in parents:
+            target = target[name]
+        if last in target:
+            raise ConfigError(f"{self.where(key)}: {key}: cannot be set here; it follows from the dataset or the table")
+        self._data = _replaced(self._data, key.split("."), value)
+
+    def build(self, cls: type[T], check: Callable[[T], None]) -> T:
+        try:
+            built = structure(cls, self._data)
+            check(built)
+            return built
+        except StructureError as error:
+            raise ConfigError(f"{self.where(error.key)}: {error.key}: {error.problem}") from None
+
+
+def _replaced(data: Mapping[str, Any], names: Sequence[str], value: Any) -> dict[str, Any]:
+    """Return a copy of `data` in which the value at the path `names` is replaced."""
+    first, *rest = names
+    return {**data, first: _replaced(data[first], rest, value) if rest else value}
+
+
+def _child(target: Any, name: str, key: str, where: str) -> Any:
+    if not isinstance(target, Mapping):
+        raise ConfigError(f"{where}: {key}: the value {target!r} has no keys")
+    if name not in target:
+        raise ConfigError(f"{where}: {key}: {unknown(name, target)}")
+    return target[name]
+
+
+def with_knobs(layers: Layers, cls: type) -> Layers:
+    """Add default values for all optional settings that a file leaves out, so that cells can change these settings."""
+    for key, value in _knobs(cls).items():
+        section = key.rpartition(".")[0]
+        there = not section or (layers.has(section) and isinstance(layers.get(section), dict))
+        if there and not layers.has(key):
+            layers.add(key, value)
+    return layers
+
+
+@cache
+def _knobs(cls: type) -> dict[str, Any]:
+    """Return the default values of all optional settings in a dataclass, by dotted key."""
+    knobs: dict[str, Any] = {}
+    hints = get_type_hints(cls)
+    for field in fields(cls):
+        if is_dataclass(hint := hints[field.name]) and isinstance(hint, type):
+            knobs |= {f"{field.name}.{key}": value for key, value in _knobs(hint).items()}
+        elif "neutral" in field.metadata:
+            knobs[field.name] = field.metadata["neutral"]
+    return knobs
+
+
+def with_views(layers: Layers) -> Layers:
+    """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
+    if layers.has("data.views") and isinstance(name := layers.get("data.views"), str):
+        layers.include("data.views", named_file("views", name, layers.where("data.views")))
+    return layers
+
+
+def with_view(layers: Layers) -> Layers:
+    """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
+    if isinstance(told := layers.get("data.view"), str):
+        where = layers.where("data.view")
+        name, _, part = told.partition(".")
+        document = named_file("views", name, where)
+        if part not in document.data:
+            raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{told}'")
+        layers.include("data.view", document, part)
+    return layers
+
+
+def complete(layers: Layers, added: Mapping[str, Any]) -> Layers:
+    """Return a copy of `layers` that also contains the values in `added` and the properties of the dataset."""
+    layers = layers.copy()
+    for key, value in added.items():
+        layers.add(key, value)
+    if layers.has("data.dataset"):  # if no dataset is named, the later check of all settings reports this
+        name = layers.get("data.dataset")
+        if isinstance(name, str) and name not in DATASETS:
+            find_own(data_folder())
+        if not isinstance(name, str) or name not in DATASETS:
+            problem = unknown(name, DATASETS, "dataset")
+            raise ConfigError(f"{layers.where('data.dataset')}: data.dataset: {problem}")
+        for fact, value in DATASETS[name].identity().items():
+            layers.add(f"data.{fact}", value)
+    return layers

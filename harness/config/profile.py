@@ -1,0 +1,175 @@
+"""Read profiles, which define the scale of the experiments, and convert the paper's settings to this scale."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, field, fields, make_dataclass
+from functools import cache
+from typing import Any
+
+from harness.config.declarations import named_file, names_of, read_as
+from harness.config.overrides import Layers
+from harness.config.yaml_document import Document
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown
+from harness.specs.base import declarations
+from harness.specs.datasets import DATASETS
+
+
+@dataclass(frozen=True, kw_only=True)
+class FieldMap:
+    """How a profile converts one setting from the paper's scale to its own scale.
+
+    Exactly one of `value`, `table`, `relative`, `factor` and `complement` is set. If the setting is a list, `value`
+    replaces the whole list, and all other conversions apply to each element of the list.
+
+    Attributes:
+        value: the new value, which is the same for every cell.
+        table: a new value for each old value; an old value without an entry is an error.
+        relative: the new value is this number times the ratio between the cell's value and the recipe's value; 0 stays
+            0.
+        factor: the new value is this number times the cell's value.
+        floor: the smallest new value that `factor` can give. With `floor`, the new value is rounded to a whole number.
+        complement: the new value is 1 - (this number) * (1 - the cell's value); used for the decay rate of the target
+            network.
+        when: the values that a cell must have at the paper's scale, so that this conversion applies. For other cells,
+            the next conversion of the same setting applies; if there is none, they keep the paper's value.
+
+    """
+
+    value: Any = None
+    table: dict[Any, Any] | None = None
+    relative: float | None = None
+    factor: float | None = None
+    floor: int | None = None
+    complement: float | None = None
+    when: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ProfileFile:
+    """The content of experiments/profiles/<name>.yaml, which defines the scale at which recipes are executed.
+
+    A profile also has sections for pretraining and for each kind of evaluation, which say how settings are converted.
+
+    Attributes:
+        machine: the machine in experiments/machines.yaml for which costs are estimated.
+        extends: another profile, whose conversions apply to all settings that this profile does not convert.
+        own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
+        stand_ins: whether Table 10 counts the images of small generated datasets instead of the real ones.
+        tuned_on: the tables by whose results the settings were chosen; None if they are those of the paper.
+        notes: for some tables, a sentence that is printed below the table at this profile only.
+
+    """
+
+    profile: str
+    description: str
+    machine: str
+    extends: str | None = None
+    own: dict[str, dict[str, FieldMap]] = field(default_factory=dict)
+    untrained: bool = False  # whether to evaluate the untrained encoder too, for the footer of each table
+    stand_ins: bool = False
+    tuned_on: tuple[str, ...] | None = None
+    notes: dict[str, str] = field(default_factory=dict)
+
+    def section(self, kind: str) -> dict[str, FieldMap]:
+        """Return how the profile converts the settings of a kind of run, by dotted key."""
+        maps: dict[str, FieldMap] = getattr(self, kind)
+        return maps
+
+
+def read_profile(name: str) -> tuple[ProfileFile, Document]:
+    document = named_file("profiles", name)
+    kinds = ("pretrain", *declarations())
+    parsed = read_as(_with_sections(kinds), document)
+    sections = {kind: parsed.section(kind) for kind in kinds}
+    for own, maps in parsed.own.items():
+        if own not in (known := [*names_of("recipes"), *names_of("evaluations")]):
+            raise document.error(f"own.{own}", unknown(own, known, "recipe or evaluation"))
+        sections[f"own.{own}"] = maps
+    for section, maps in sections.items():
+        for key, how in maps.items():
+            ways = [one.name for one in fields(how) if one.name not in ("floor", "when")]
+            told = [way for way in ways if getattr(how, way) is not None]
+            if len(told) != 1 or (how.floor is not None and told != ["factor"]):
+                problem = "give exactly one of value, table, relative, factor and complement; floor requires factor"
+                raise document.error(f"{section}.{key}", problem)
+    return parsed, document
+
+
+def with_bases(name: str) -> tuple[tuple[ProfileFile, Document], ...]:
+    """Return a profile, followed by the profile that it extends, by the one that this one extends, and so on."""
+    found = {name: read_profile(name)}
+    while (base := found[name][0].extends) is not None:
+        if base in found:
+            raise found[name][1].error("extends", f"the profile '{base}' would extend itself")
+        found[base] = read_profile(base)
+        name = base
+    return tuple(found.values())
+
+
+@cache
+def _with_sections(kinds: tuple[str, ...]) -> type[ProfileFile]:
+    """Return a dataclass that describes a profile with a section for each of the given kinds of run."""
+    sections: list[Any] = [(kind, dict[str, FieldMap], field(default_factory=dict)) for kind in kinds]
+    return make_dataclass("Profile", sections, bases=(ProfileFile,), frozen=True, kw_only=True)
+
+
+def scale(layers: Layers, own: Layers, maps: Mapping[str, Sequence[tuple[FieldMap, str]]], kind: str) -> set[str]:
+    """Convert each value in `layers` to the profile's scale, by the first conversion that applies to the cell.
+
+    Return the keys of the settings whose conversion would not apply without the cell's changes.
+
+    Args:
+        layers: the recipe or evaluation with the changes of a cell; its values are replaced by the converted ones.
+        own: the recipe or evaluation without the changes of the cell.
+        maps: the conversions of each key, each with its file and line.
+        kind: `recipe` or `evaluation`, for use in error messages.
+
+    """
+    cell = layers.copy()  # the conditions in `when` are compared with the paper's values, which this copy keeps
+    tuned = set()
+    for key, ways in maps.items():
+        for how, where in ways:
+            for needed in (key, *how.when):
+                if not (layers.has(needed) and own.has(needed)):
+                    raise ConfigError(f"{where}: {needed}: the {kind} has no such key")
+        if (way := next((way for way in ways if _applies(way[0], cell)), None)) is None:
+            continue
+        how, where = way
+        if not _applies(how, own):
+            tuned.add(key)
+        value = layers.get(key)
+        if key == "data.dataset" and value in DATASETS and DATASETS[value].own:
+            continue  # profiles replace the paper's datasets, but not a dataset of the user
+        if value is not None or how.value is not None:
+            layers.set(key, _carried(value, own.get(key), how, f"{where}: {key}"), where)
+    return tuned
+
+
+def _applies(how: FieldMap, values: Layers) -> bool:
+    return all(values.get(name) == wanted for name, wanted in how.when.items())
+
+
+def _carried(value: Any, baseline: Any, how: FieldMap, where: str) -> Any:
+    """Convert a cell's value to the profile's scale; `baseline` is the recipe's value without the cell's changes."""
+    if how.value is not None:
+        return how.value
+    if isinstance(value, list):
+        return [_carried(item, None, how, where) for item in value]
+    if how.table is not None:
+        if not isinstance(value, Hashable) or value not in how.table:
+            raise ConfigError(f"{where}: `table` has no entry for {value!r}")
+        return how.table[value]
+    if not isinstance(value, int | float):
+        raise ConfigError(f"{where}: {value!r} is not a number; use value or table")
+    if how.relative is not None:
+        if value and not baseline:
+            raise ConfigError(f"{where}: relative requires a recipe value that is not {baseline!r}")
+        # if the recipe's value is 0, the cell's value is 0 too, and stays 0
+        return how.relative * float(value) / float(baseline or 1)
+    if how.factor is not None:
+        scaled = value * how.factor
+        return max(round(scaled), how.floor) if how.floor is not None else scaled
+    assert how.complement is not None, "read_profile rejects conversions that say nothing about the new value"
+    return round(1 - (1 - value) * how.complement, 12)

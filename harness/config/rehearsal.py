@@ -1,0 +1,86 @@
+"""Replace the runs of tables by runs of a few updates, which find problems early (a rehearsal).
+
+Runs that differ only in numbers such as the learning rate are replaced by the same short run.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from harness.config.members import Expansion, Member, Replaced
+from harness.specs.base import Run, Spec, Subject, changed
+from harness.specs.run_key import by_dotted_name, plain, run_key
+
+# this note is shown below tables that were made from a rehearsal
+_SAID = (Replaced("rehearsal", None, "a few updates on a part of the images"),)
+_LENGTHS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeless_points")
+_NAMES = ("seed", "subject", "candidates")
+
+
+def rehearsed(expansions: Sequence[Expansion]) -> list[Expansion]:
+    """Return the same tables, in which every run is replaced by a short run that stands for it."""
+    subjects: dict[str, Subject] = {}
+    evaluations: dict[str, tuple[Run, tuple[Run, ...]]] = {}
+
+    def twin(member: Member) -> Member:
+        subject = subjects.setdefault(_form(member.subject), member.subject.shortened())
+        key = run_key(subject)
+        evaluation, candidates = member.evaluation.shortened(), member.candidates
+        # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
+        if member.evaluation_key != member.subject_key:
+            form = (
+                f"{subject.kind} {subject.architecture} {_form(member.evaluation)} {list(map(_form, candidates[:1]))}"
+            )
+            short = _short_evaluation(member.evaluation, member.candidates, key)
+            evaluation, candidates = evaluations.setdefault(form, short)
+        return replace(
+            member,
+            subject=subject,
+            subject_key=key,
+            evaluation=evaluation,
+            evaluation_key=run_key(evaluation),
+            candidates=candidates,
+            replaced=_SAID,
+        )
+
+    return [replace(one, members=tuple(map(twin, one.members))) for one in expansions]
+
+
+def stand_ins(short: Sequence[Expansion], real: Sequence[Expansion]) -> dict[str, str]:
+    """Map the key of each short run to the key of one of the full runs that it replaces."""
+    found: dict[str, str] = {}
+    for one, other in zip(short, real, strict=True):
+        for quick, long in zip(one.members, other.members, strict=True):
+            candidates = dict.fromkeys(quick.keys[1:-1], long.keys[min(1, len(long.keys) - 1)])
+            found |= {quick.keys[0]: long.keys[0], **candidates, quick.keys[-1]: long.keys[-1]}
+    return found
+
+
+def _form(spec: Spec) -> str:
+    """Return a text that is equal for two runs if a single short run can test both.
+
+    The text contains the settings of the run, except its length, its seed and the keys of other runs. Of a
+    floating-point setting, the text says only whether its value is 0.
+    """
+    told = by_dotted_name(plain(spec))
+    return json.dumps([(name, _kind(value)) for name, value in told if name.split(".")[-1] not in _LENGTHS + _NAMES])
+
+
+def _kind(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_kind(one) for one in value]
+    return value != 0 if isinstance(value, float) else value
+
+
+def _short_evaluation(evaluation: Run, candidates: Sequence[Run], subject: str) -> tuple[Run, tuple[Run, ...]]:
+    """Shorten an evaluation of the encoder `subject`.
+
+    An evaluation that chooses the best of several candidates keeps only the first and the last candidate.
+    """
+    short = changed(evaluation.shortened(), subject=subject)
+    ends = dict.fromkeys((candidates[0], candidates[-1])) if candidates else ()
+    tried = tuple(changed(one.shortened(), subject=subject) for one in ends)
+    return (changed(short, candidates=tuple(map(run_key, tried))) if tried else short), tried

@@ -1,0 +1,153 @@
+"""Read the settings that everyone on a machine or cluster shares, from environment variables and a file."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qsl, urlsplit
+
+from harness.config.declarations import output_root, project_root, read_as
+from harness.config.yaml_document import Document, read_yaml, shown
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown
+
+VARIABLES = {
+    "home": "HARNESS_HOME",
+    "data": "HARNESS_DATA",
+    "experiments": "HARNESS_EXPERIMENTS",
+    "scratch": "HARNESS_SCRATCH",
+    "tracking_uri": "MLFLOW_TRACKING_URI",
+    "ray_address": "RAY_ADDRESS",
+    "workers": "HARNESS_WORKERS",
+    "threads": "HARNESS_THREADS",
+    "gpu_share": "HARNESS_GPU_SHARE",
+}
+_SHARED = ("home", "data", "experiments")
+_NAMED = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
+
+
+@dataclass(frozen=True, kw_only=True)
+class SiteFile:
+    """The content of cluster/sites/<name>.yaml: settings for everyone who uses the same machine or cluster.
+
+    In text values, ${NAME} stands for the value of the environment variable NAME.
+    """
+
+    home: str | None = None
+    data: str | None = None
+    experiments: str | None = None
+    scratch: str | None = None
+    tracking_uri: str | None = None
+    ray_address: str | None = None
+    workers: int | None = None
+    threads: int | None = None
+    gpu_share: float | None = None
+
+
+@dataclass(frozen=True)
+class Setting:
+    """The value of a setting as text, and where it was set: in an environment variable, or in a line of a file."""
+
+    key: str
+    text: str
+    by: str
+
+    def error(self, problem: str) -> ConfigError:
+        variable = self.by == VARIABLES[self.key]
+        return ConfigError(f"{self.by}={self.text}: {problem}" if variable else f"{self.by}: {self.key}: {problem}")
+
+
+def settings() -> dict[str, Setting]:
+    """Return all settings that were made, by name; environment variables override the file that HARNESS_SITE names."""
+    named = os.environ.get("HARNESS_SITE")
+    values = _from_file(_path(named)) if named else {}
+    for key, variable in VARIABLES.items():
+        if text := os.environ.get(variable):  # `make` passes an empty text for each variable that is not set
+            values[key] = Setting(key, text, variable)
+    return values
+
+
+def _path(named: str) -> Path:
+    """Return the file that HARNESS_SITE names, either by its path or as the name of a site in cluster/sites."""
+    if "/" in named or named.endswith(".yaml"):
+        path = Path(named)
+        if not path.is_file():
+            raise ConfigError(f"HARNESS_SITE={named}: there is no such file")
+        return path.resolve()
+    folder = project_root() / "cluster" / "sites"
+    path = folder / f"{named}.yaml"
+    if not path.is_file():
+        known = sorted(one.stem for one in folder.glob("*.yaml"))
+        raise ConfigError(f"HARNESS_SITE={named}: {shown(folder)}: {unknown(named, known, 'site')}")
+    return path
+
+
+def _from_file(path: Path) -> dict[str, Setting]:
+    document = read_yaml(path)
+    read = vars(read_as(SiteFile, document))
+    return {key: _checked(document, key, value) for key, value in read.items() if value is not None}
+
+
+def _checked(document: Document, key: str, value: Any) -> Setting:
+    text = _with_variables(document, key, value) if isinstance(value, str) else str(value)
+    if not text:
+        raise document.error(key, "must not be empty; leave the line out")
+    if key in _SHARED and not Path(text).is_absolute():
+        raise document.error(key, f"must be an absolute path that is valid on every node, not '{text}'")
+    if key == "tracking_uri" and _holds_password(text):
+        remedy = "set MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD, or PGPASSWORD, in the environment instead"
+        raise document.error(key, f"must not contain a password; {remedy}")
+    return Setting(key, text, document.where(key))
+
+
+def _with_variables(document: Document, key: str, text: str) -> str:
+    if "$" in _NAMED.sub("", text):
+        raise document.error(key, "a $ must start a variable in braces, such as ${USER}")
+
+    def value(found: re.Match[str]) -> str:
+        name = found[1]
+        if not os.environ.get(name):
+            raise document.error(key, f"{name} is not set in the environment")
+        return os.environ[name]
+
+    return _NAMED.sub(value, text)
+
+
+def _holds_password(uri: str) -> bool:
+    try:
+        parts = urlsplit(uri)
+        return parts.password is not None or any("password" in name.lower() for name, _ in parse_qsl(parts.query))
+    except ValueError:  # if this is not an address at all, MLflow reports it later
+        return "@" in uri
+
+
+def home_folder() -> Path:
+    """Return HARNESS_HOME, the folder that contains all runs and results."""
+    return folder_of(settings().get("home")) or (output_root() / ".harness").resolve()
+
+
+def data_folder() -> Path:
+    """Return HARNESS_DATA, the folder that contains the prepared datasets."""
+    return folder_of(settings().get("data")) or (home_folder() / "data").resolve()
+
+
+def experiments_folder() -> Path:
+    """Return HARNESS_EXPERIMENTS, the folder that contains the user's own experiments."""
+    return folder_of(settings().get("experiments")) or home_folder() / "experiments"
+
+
+def folder_of(setting: Setting | None) -> Path | None:
+    """Return the folder that a setting names; None if the setting was not made."""
+    if setting is None:
+        return None
+    folder = Path(setting.text).resolve()
+    # folders that do not exist are created later
+    there = next(one for one in (folder, *folder.parents) if os.path.exists(one))
+    if not there.is_dir():
+        raise setting.error(f"{'' if there == folder else f'{there} '}is a file; name a folder")
+    if not os.access(there, os.X_OK):
+        raise setting.error(f"{there} cannot be opened by this user; name another folder")
+    return folder

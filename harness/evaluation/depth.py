@@ -1,0 +1,108 @@
+"""Train and test a network for depth estimation, which consists of an encoder and up-projection blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from harness.data.loading.dense_loader import Scenes
+from harness.data.loading.depth_frames import CentralFrame, Frames, RandomFrame
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.metrics.dense import DepthTally
+from harness.evaluation.seal import Scores, Seal, take
+from harness.methods.supervised import reverse_huber
+from harness.models import norm
+from harness.models.pixel_networks import FILTERS, DepthNetwork
+from harness.models.resnet import ResNet
+from harness.training import invariants
+from harness.training.batches import SceneFeed
+from harness.training.distributed import Ranks
+from harness.training.finetune_base import FinetuneBase
+from harness.training.step import descend
+from harness.training.supervised import descended
+
+if TYPE_CHECKING:
+    from harness.specs.depth import Depth
+
+PAPERS_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
+SCORE_BATCH = 16
+
+
+class DepthTraining(FinetuneBase[DepthNetwork]):
+    """Trains a depth network, and tests it once after the last update.
+
+    Batch norm uses the statistics of the whole update batch in training, and the running statistics in the test. The
+    learning rate is constant, because the paper states a single value.
+    """
+
+    name = "depth"
+
+    def __init__(self, spec: Depth, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+        self.spec, self.ranks, self.total = spec, ranks, spec.steps
+        self._dataset, self._device = dataset, ranks.device
+        drawn = (spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed)
+        frame = RandomFrame(spec.frame, spec.crop, *drawn)
+        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, Frames.of, ranks)
+        torch.manual_seed(spec.seed)
+        network = DepthNetwork(encoder, filters(encoder))
+        network.to(self._device).train()
+        norm.set_group(network, ranks.group)
+        decoder = nn.ModuleList([network.head, network.prediction])
+        super().__init__(spec, self._feed, network, network.encoder, decoder)
+        self.compile_for(ranks.plan.microbatch, *spec.crop, spec.precision)
+        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._last: Tensor | None = None  # the loss of the last update
+
+    def learning_rate(self, _step: int) -> float:
+        return self.spec.learning_rate
+
+    def feed(self, first: int) -> Iterator[Frames]:
+        return self._feed.batches(first, self.total)
+
+    def update(self, step: int, batch: Frames) -> None:
+        def losses() -> Iterator[Tensor]:
+            yield reverse_huber(self.network(self._images(batch)), batch.depths, gather=self.ranks.gather)
+
+        self._last = descend(self, self, step, losses(), self.ranks)
+        self._first.keep(step, batch.numbers, self._last)
+
+    def diagnose(self) -> dict[str, float]:
+        assert self._last is not None, "diagnostics follow an update"
+        self._first.look()
+        return descended(self._last, self, self.updates, self.ranks)
+
+    def score(self, seal: Seal) -> Scores:
+        """Open the test split, and return the scores of the network after the last update."""
+        return take(self.spec.evaluation, "pct_1.25", self._tested, seal, self.ranks)
+
+    def _images(self, batch: Frames) -> Tensor:
+        """Return the images of a batch, normalised for the network."""
+        return batch.images(self._dataset.mean, self._dataset.std, self.network.prediction.weight.dtype)
+
+    @torch.no_grad()
+    def _tested(self) -> dict[str, float]:
+        """Return the errors on the centre crop of each test image; the crop has the same size as in training.
+
+        Each process works on a part of the images.
+        """
+        scenes, plan = Scenes(self._dataset, self.spec.data.test, self.ranks.threads), self.ranks.plan
+        tally, network = DepthTally(self._device), self.network.eval()
+        order = np.arange(plan.rank, len(scenes), plan.world)
+        try:
+            for frames in scenes.batches(order, SCORE_BATCH, CentralFrame(self.spec.frame, self.spec.crop)):
+                batch = Frames.of(frames, self._device)
+                tally.add(network(self._images(batch)), batch.depths)
+        finally:
+            scenes.close()
+            network.train()
+        tally.gather(self.ranks)
+        return tally.results()
+
+
+def filters(encoder: ResNet) -> tuple[int, ...]:
+    """Return the number of filters in each up-projection, which is proportional to the encoder's number of features."""
+    return tuple(number * encoder.features // PAPERS_FEATURES for number in FILTERS)

@@ -1,0 +1,162 @@
+"""Train and test an object detector: Faster R-CNN, which contains the encoder and is trained on boxes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import IntEnum, unique
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from harness.core.devices import copied_together
+from harness.data.loading.dense_loader import Scenes, uniforms
+from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.targets import decode_boxes
+from harness.evaluation.metrics.dense import BoxTally
+from harness.evaluation.seal import Scores, Seal, take
+from harness.models.faster_rcnn import DETECTIONS, FasterRCNN
+from harness.models.resnet import ResNet
+from harness.training import invariants
+from harness.training.batches import SceneFeed
+from harness.training.distributed import Ranks
+from harness.training.finetune_base import FinetuneBase
+from harness.training.schedules import tenths
+from harness.training.step import descend
+from harness.training.supervised import descended
+
+if TYPE_CHECKING:
+    from harness.specs.detection import Detection
+
+SCORE_BATCH = 16  # number of images that are read together, although each passes through the network alone
+LOSSES = ("loss_objectness", "loss_rpn_box_reg", "loss_classifier", "loss_box_reg")  # torchvision's names of the losses
+
+
+@unique
+class DrawIndex(IntEnum):
+    """Names the random numbers that are drawn for each image; add new members at the end, and never renumber them."""
+
+    EDGE = 0  # the length to which the longest edge of the image is resized
+    SAMPLES = 1  # the seed of torch's random numbers, which select anchors and regions for training
+
+
+class Example(NamedTuple):
+    """A training image (H, W, 3) in uint8, its objects (n, BOX), and the random values drawn for it."""
+
+    number: int
+    pixels: Tensor
+    objects: Tensor
+    edge: int
+    seed: int
+
+
+class DetectionTraining(FinetuneBase[FasterRCNN]):
+    """Trains Faster R-CNN on boxes, and tests it once after the last update.
+
+    The loss of an update is the mean of the losses of its images, which pass through the network one at a time. Batch
+    norm keeps the statistics of pretraining. The random numbers of an image depend only on the seed, the epoch and the
+    image's number. An image's loss therefore depends neither on the other images of the update, nor on the number of
+    processes. `ranks` must come from Ranks.join(batch, 1), so that images do not share batch statistics. Objects that
+    are marked as difficult are used in training, but ignored in the test.
+    """
+
+    name = "detection"
+
+    def __init__(self, spec: Detection, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+        assert ranks.plan.statistics_batch == 1, "images must not share batch statistics"
+        # images differ in size, and cuDNN would search for the fastest algorithm again for each new size
+        torch.backends.cudnn.benchmark = False
+        self.spec, self.device, self.ranks, self.total = spec, ranks.device, ranks, spec.steps
+        self._dataset = dataset
+        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, moved, ranks)
+        torch.manual_seed(spec.seed)
+        network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
+        network.to(self.device, torch.get_default_dtype()).train()
+        super().__init__(spec, self._feed, network, network.encoder, network.proposals, network.regions)
+        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._last: Tensor | None = None  # the four losses of the last update, in the order of LOSSES
+
+    def learning_rate(self, step: int) -> float:
+        spec = self.spec
+        rising = min(1.0, step / spec.warmup_steps) if spec.warmup_steps else 1.0
+        return rising * tenths(step, self.total, spec.learning_rate, spec.drops)
+
+    def feed(self, first: int) -> Iterator[list[Example]]:
+        return self._feed.batches(first, self.total)
+
+    def update(self, step: int, batch: list[Example]) -> None:
+        seen = []
+
+        def losses() -> Iterator[Tensor]:
+            for example in batch:
+                parts = self._losses(example)
+                seen.append(parts.detach())
+                yield parts.sum()
+
+        descend(self, self, step, losses(), self.ranks)
+        self._last = torch.stack(seen).mean(0)
+        if step < invariants.UPDATES:
+            numbers = {"images": np.array([example.number for example in batch])}
+            self._first.keep(step, copied_together(numbers, self.device)["images"], self._last.sum())
+
+    def diagnose(self) -> dict[str, float]:
+        """Return the total loss and the four losses of which it is the sum."""
+        assert self._last is not None, "diagnostics follow an update"
+        self._first.look()
+        numbers = descended(self._last.sum(), self, self.updates, self.ranks)
+        return numbers | dict(zip(LOSSES, self.ranks.average(self._last).tolist(), strict=True))
+
+    def score(self, seal: Seal) -> Scores:
+        """Open the test split, and return the scores of the network after the last update."""
+        return take(self.spec.evaluation, "ap50", self._tested, seal, self.ranks)
+
+    def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> Example:
+        drawn = uniforms(self.spec.seed, epoch, number, len(DrawIndex))
+        edge = longest_edge(float(drawn[DrawIndex.EDGE]), self.spec.edges)
+        seed = int(drawn[DrawIndex.SAMPLES] * 2**53)  # keep all 53 bits of the random number
+        return Example(number, pixels, torch.from_numpy(decode_boxes(target)), edge, seed)
+
+    def _losses(self, example: Example) -> Tensor:
+        """Return the four losses of one image, in the order of LOSSES."""
+        torch.manual_seed(example.seed)
+        boxes, classes = example.objects[:, :4], example.objects[:, 4]
+        found = self.network.losses([self._image(example.pixels)], [example.edge], [boxes], [classes])
+        return torch.stack([found[name] for name in LOSSES])
+
+    def _image(self, pixels: Tensor) -> Tensor:
+        """Return the normalised image, (3, H, W)."""
+        image = pixels.to(self.device).permute(2, 0, 1).to(torch.get_default_dtype()) / 255
+        mean, std = (image.new_tensor(each)[:, None, None] for each in (self._dataset.mean, self._dataset.std))
+        return (image - mean) / std
+
+    def _tested(self) -> dict[str, float]:
+        """Return the metrics on the test split; each process works on a part of the images."""
+        plan, network = self.ranks.plan, self.network.eval()
+        scenes = Scenes(self._dataset, self.spec.data.test, self.ranks.threads)
+        tally = BoxTally(len(scenes), DETECTIONS, self._dataset.classes, self.device)
+        order = np.arange(plan.rank, len(scenes), plan.world)
+        try:
+            batches = scenes.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))
+            for row, pixels, target in (one for batch in batches for one in batch):
+                (found,) = network.detections([self._image(pixels)], [self.spec.test_edge])
+                tally.add(row, *found, torch.from_numpy(decode_boxes(target)))
+        finally:
+            scenes.close()
+            network.train()
+        tally.gather(self.ranks)
+        return tally.results()
+
+
+def moved(examples: list[Example], device: torch.device) -> list[Example]:
+    """Copy images and objects to a device; each image is copied separately, because images differ in size."""
+    on = [copied_together({"pixels": one.pixels.numpy(), "objects": one.objects.numpy()}, device) for one in examples]
+    return [
+        one._replace(pixels=there["pixels"], objects=there["objects"]) for one, there in zip(examples, on, strict=True)
+    ]
+
+
+def longest_edge(u: float, edges: tuple[int, int]) -> int:
+    """Convert a random number `u` from [0, 1) to a whole number of pixels in the range `edges`, both ends included."""
+    low, high = edges
+    return low + int(u * (high - low + 1))

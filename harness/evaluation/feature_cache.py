@@ -1,0 +1,187 @@
+"""Compute the features of all images in a split with a frozen encoder, and cache them on disk."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import torch
+from safetensors import SafetensorError, safe_open
+from safetensors.torch import save
+from torch import Tensor
+
+from harness.core.file_io import write_durably
+from harness.data.augmentation import augment
+from harness.data.augmentation.random_params import Draws, centre_whole
+from harness.data.loading.batch import Integers, labels_of
+from harness.data.loading.loader import Loader
+from harness.data.storage.prepared_dataset import Dataset
+from harness.interop.torch_files import tensors_sha256
+from harness.models.resnet import ResNet
+from harness.training.distributed import Ranks, from_rank_0, world_and_rank
+from harness.training.loop import Diverged
+
+PREPROCESSING = 1  # version of the image preprocessing; increase it whenever a change of the code changes features
+BATCH = 256
+
+
+class NotFiniteError(Diverged):
+    """Raised if an encoder computes features that are not finite; the encoder then counts as diverged."""
+
+    def __init__(self, path: Path, images: int) -> None:
+        super().__init__(0, {})
+        self.args = (f"the encoder gives {images} images features that are not finite: {path}",)
+
+
+@dataclass(frozen=True)
+class Features:
+    """The features of a split's images, in the order of the split.
+
+    Attributes:
+        values: Features in single precision, (N, D).
+        labels: The class of each image, (N,), or a flag for each image and class, (N, C).
+
+    """
+
+    values: Tensor
+    labels: Tensor
+
+    def joined(self, other: Features) -> Features:
+        """Return the features of these images, followed by the features in `other`."""
+        return Features(torch.cat([self.values, other.values]), torch.cat([self.labels, other.labels]))
+
+
+class FeatureStore:
+    """The features that one encoder computes for one dataset, cached in `folder` with a file for each split.
+
+    Features are computed from the centre of each image, with the encoder in eval mode. The name of a file contains a
+    hash of the encoder's weights, the images and the preprocessing, so a change in any of these leads to a new file.
+    How the encoder pads and scales its input is not part of the hash, because it is the same for all files in the
+    folder.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        encoder: ResNet,
+        dataset: Dataset,
+        image_size: int,
+        ranks: Ranks,
+        note: Callable[[str], None],
+    ) -> None:
+        """Hash the encoder and move it to the device; `note` is called with a message if a cached file is unusable."""
+        self.dataset, self.device = dataset, ranks.device
+        self._folder, self._size, self._ranks, self._note = folder, image_size, ranks, note
+        self._encoder_sha256 = tensors_sha256(encoder.state_dict())
+        self._encoder = encoder.to(self.device).eval().requires_grad_(False)
+        self._held: dict[str, Features] = {}
+
+    def keep(self, split: str) -> None:
+        """Make sure that the features of a split are on disk and in the memory of the first process.
+
+        Every process must call this method, because each computes the features of a part of the images. If a feature is
+        not finite, every process raises NotFiniteError.
+        """
+        if not from_rank_0(lambda: self._hold(split)):
+            computed = self._computed(split)
+            if world_and_rank()[1] == 0:
+                self._write(split, computed)
+            if not from_rank_0(lambda: self._hold(split)):
+                raise OSError(f"{self._path(split)} cannot be read just after it was written; check the disk")
+        broken = from_rank_0(lambda: int((~torch.isfinite(self.read(split).values)).any(1).sum()))
+        if broken:
+            raise NotFiniteError(self._path(split), broken)
+
+    def read(self, split: str) -> Features:
+        """Return the features of a split, which `keep` has loaded into the memory of the first process."""
+        return self._held[split]
+
+    def _hold(self, split: str) -> bool:
+        """Load the features of a split from the disk; return whether there was a valid file."""
+        kept = self._kept(split)
+        if kept is not None:
+            self._held[split] = Features(kept.values.to(self.device), kept.labels.to(self.device))
+        return kept is not None
+
+    def _facts(self, split: str) -> str:
+        """Return everything that determines the cached features of a split, as JSON."""
+        data, manifest = self.dataset, self.dataset.manifest
+        facts = {
+            "encoder": self._encoder_sha256,
+            "dataset": [manifest.dataset, manifest.version, manifest.split_id, manifest.store, manifest.record],
+            "file": manifest.files[data.file(split)]["sha256"],
+            "images": [split, manifest.lists[split]["sha256"]],
+            "image_size": self._size,
+            "normalisation": [data.mean, data.std],
+            "preprocessing": PREPROCESSING,
+            "values": "float32",
+        }
+        return json.dumps(facts, sort_keys=True)
+
+    def _path(self, split: str) -> Path:
+        digest = hashlib.sha256(self._facts(split).encode()).hexdigest()[:16]
+        return self._folder / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
+
+    def _kept(self, split: str) -> Features | None:
+        """Read the cached features of a split; return None if the file is missing or damaged.
+
+        If the file is damaged, `note` is called with a message.
+        """
+        path = self._path(split)
+        if not path.exists():
+            return None
+        try:
+            with safe_open(path, "pt") as file:
+                # copy the tensors, because they would become invalid if another process shortened the file
+                tensors = {name: file.get_tensor(name).clone() for name in ("values", "labels")}
+                noted = file.metadata() or {}
+            if noted.get("facts") == self._facts(split) and noted.get("sha256") == tensors_sha256(tensors):
+                return Features(**tensors)
+            problem = "its content is not as expected"
+        except (SafetensorError, OSError) as error:
+            problem = f"{type(error).__name__}: {error}"
+        self._note(f"{path} cannot be used ({problem}); computing the features again")
+        return None
+
+    def _write(self, split: str, features: Features) -> None:
+        tensors = {"values": features.values.cpu(), "labels": features.labels.cpu()}
+        noted = {"facts": self._facts(split), "sha256": tensors_sha256(tensors)}
+        write_durably(self._path(split), lambda file: file.write(save(tensors, noted)))
+
+    def _computed(self, split: str) -> Features:
+        data, plan = self.dataset, self._ranks.plan
+        indices, record = data.indices(split), data.facts.record
+        rows = torch.arange(len(indices), device=self.device)[plan.rank :: plan.world]
+        values = torch.zeros(len(indices), self._encoder.features, device=self.device)
+        shape, dtype = (
+            ((len(indices),), torch.int64) if record == "class" else ((len(indices), data.classes), torch.int8)
+        )
+        labels = torch.zeros(shape, dtype=dtype, device=self.device)
+        with Loader(data.beton(split), BATCH, self._size, self._ranks.threads, self.device) as loader, in_float32():
+            for batch in loader.batches(indices[plan.rank :: plan.world], _centre):
+                view = augment.views(batch.crops[0], batch.draws[0], data.mean, data.std, self._ranks.threads)
+                here = rows[batch.offset.start : batch.offset.stop]
+                values[here], labels[here] = self._encoder(view), labels_of(batch, record)
+        # on each process, the rows that other processes computed are zero, so the sum contains every image
+        return Features(self._ranks.total(values), self._ranks.total(labels))
+
+
+@contextmanager
+def in_float32() -> Iterator[None]:
+    """Inside a `with` block, compute in full single precision and deterministically, also on a GPU.
+
+    High precision costs little time here, because each image passes through the encoder only once. The precision
+    matters: if the regularisation is as weak as 1e-6, classifiers also use components of the features that are smaller
+    than the rounding errors of bfloat16.
+    """
+    with torch.no_grad(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=False):
+        yield
+
+
+def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[Draws]:
+    """Return the augmentation parameters that crop each image to its central square."""
+    return (centre_whole(height, width),)

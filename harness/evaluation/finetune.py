@@ -1,0 +1,216 @@
+"""Fine-tune an encoder: train it together with a new linear classifier on labelled images."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+from torch import Tensor
+
+from harness.core.errors import DataError
+from harness.data.augmentation.random_params import crop_flip
+from harness.data.storage.beton import Beton
+from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
+from harness.evaluation.scorer import Scorer
+from harness.evaluation.seal import held_out
+from harness.interop.torch_files import load_tensors, save_tensors
+from harness.methods.supervised import flags_loss, supervised_loss
+from harness.models import norm
+from harness.models.byol_networks import Classifier
+from harness.models.resnet import ResNet
+from harness.specs.datasets import DATASETS, RecordType
+from harness.training import invariants
+from harness.training.batches import Feed, TrainingBatch
+from harness.training.distributed import Ranks
+from harness.training.finetune_base import FinetuneBase
+from harness.training.loop import Diverged
+from harness.training.precision import parameters_type, said_of
+from harness.training.schedules import cosine, peak_learning_rate, total_updates
+from harness.training.step import descend
+from harness.training.supervised import diagnosed
+
+if TYPE_CHECKING:
+    from harness.specs.finetune import Finetune
+
+
+@torch.no_grad()
+def logits(network: Classifier, view: Tensor) -> Tensor:
+    """Return the network's logits for a batch of images in the shape (1, B, classes), which Scorer expects."""
+    said: Tensor = network(view.to(network.classifier.weight.dtype))
+    return said[None]
+
+
+def updates(spec: Finetune, images: int) -> int:
+    """Return the number of updates: either `steps` of the spec, or its epochs converted to updates."""
+    if spec.epochs is None:
+        assert spec.steps is not None, "a spec must have either epochs or steps"
+        return spec.steps
+    total = total_updates(spec.epochs, images, spec.batch)
+    if total < 1:
+        raise ValueError(
+            f"{spec.epochs} epochs of {images} images with a batch of {spec.batch} are less than one update"
+        )
+    return total
+
+
+def statistics_share(steps: float, images: int, batch: int) -> float:
+    """Return the weight that an update's batch statistics get in the running statistics.
+
+    If n is `steps` and s is the number of updates per epoch, the paper gives the old running statistics a weight of
+    max(1 - n / s, 0.9), and the statistics of the new batch the remaining weight, min(n / s, 0.1).
+    """
+    return min(steps * batch / images, 0.1)
+
+
+class HopelessError(Diverged):
+    """Raised if a network is hardly better than random guessing after half of its training.
+
+    Its training then ends without a score, so the hyperparameters of this network are never chosen.
+    """
+
+    def __init__(self, updates: int, score: float, guessed: float) -> None:
+        super().__init__(updates, {})
+        self.args = (f"ended at update {updates}: {score:.1f} on held-out images, where chance is {guessed:.1f}",)
+
+
+class Finetuning(FinetuneBase[Classifier]):
+    """Trains an encoder and a linear classifier on labels.
+
+    Batch norm uses the statistics of the whole update batch in training, and the running statistics for scores.
+    """
+
+    name = "finetune"
+
+    def __init__(self, spec: Finetune, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+        check_classes(dataset, spec.data.train)
+        self.spec, self.ranks, self._dataset = spec, ranks, dataset
+        self._feed = Feed(spec, (crop_flip(spec.data.crop_area, spec.data.flip),), dataset, ranks)
+        self._scorer = Scorer(dataset, spec.data.image_size, ranks)
+        self._loss = loss_of(dataset.facts.record)
+        self.total = updates(spec, self._feed.images)
+        torch.manual_seed(spec.seed)
+        network = Classifier(encoder, dataset.classes)
+        network.to(ranks.device, parameters_type(spec.precision)).train()
+        norm.set_group(network, ranks.group)
+        if spec.statistics_steps is not None:
+            norm.set_momentum(network, statistics_share(spec.statistics_steps, self._feed.images, spec.batch))
+        super().__init__(spec, self._feed, network, network.encoder, network.classifier)
+        self.compile_for(ranks.plan.microbatch, spec.data.image_size, spec.data.image_size, spec.precision)
+        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._last: tuple[Tensor, Tensor] | None = None  # the loss and the training accuracy of the last update
+
+    def learning_rate(self, step: int) -> float:
+        return cosine(step, self.total, peak_learning_rate(self.spec.learning_rate, self.spec.batch))
+
+    def feed(self, first: int) -> Iterator[TrainingBatch]:
+        return self._feed.batches(first, self.total)
+
+    def update(self, step: int, batch: TrainingBatch) -> None:
+        seen = []
+
+        def losses() -> Iterator[Tensor]:
+            for (view,), labels in zip(batch.groups, batch.labels.split(self.ranks.plan.microbatch), strict=True):
+                seen.append(said_of(self.network, view, self.spec.precision))
+                yield self._loss(seen[-1], labels)
+
+        loss = descend(self, self, step, losses(), self.ranks)
+        self._last = loss, named_rightly(torch.cat(seen), batch.labels)
+        self._first.keep(step, batch.images, loss)
+        if self.spec.hopeless_points is not None and self.updates == max(1, self.total // 2):
+            self._end_if_hopeless(self.spec.hopeless_points)
+
+    def _end_if_hopeless(self, points: float) -> None:
+        (score,) = self.results().values()
+        self.network.train()
+        guessed = chance(self._dataset, self.spec.data.select)
+        if score < guessed + points:
+            raise HopelessError(self.updates, score, guessed)
+
+    def diagnose(self) -> dict[str, float]:
+        assert self._last is not None, "diagnostics follow an update"
+        self._first.look()
+        return diagnosed(self._last, self, self.updates, self.ranks)
+
+    def results(self) -> dict[str, float]:
+        """Return the score on the held-out split, without images that were also used for training."""
+        data = self.spec.data
+        return {held_out(self.spec): self.scores(data.select, apart_from=data.train)[DATASETS[data.dataset].metric]}
+
+    def scores(self, split: str, apart_from: str | None = None) -> dict[str, float]:
+        """Return the metrics of the network on a split, by their short names; see Scorer.scores."""
+        (found,) = self._scorer.scores(split, 1, partial(logits, self.network.eval()), apart_from)
+        return found
+
+    def save_network(self, path: Path) -> None:
+        """Save the encoder and classifier with running statistics, for a test if their hyperparameters are chosen."""
+        save_tensors(path, self.network.state_dict())
+
+
+def saved(
+    spec: Finetune, encoder: ResNet, path: Path, dataset: Dataset, ranks: Ranks
+) -> Callable[[], dict[str, float]]:
+    """Load a network that `save_network` has written, and return the function that tests it."""
+    network = Classifier(encoder, dataset.classes)
+    network.load_state_dict(load_tensors(path, "retire its run, and the next sweep trains it again"))
+    network.to(ranks.device).eval()
+    scorer = Scorer(dataset, spec.data.image_size, ranks)
+    return lambda: scorer.scores(spec.data.test, 1, partial(logits, network))[0]
+
+
+def loss_of(record: RecordType) -> Callable[[Tensor, Tensor], Tensor]:
+    """Return the loss function for logits and labels.
+
+    Labels are either one class per image or a flag for each class.
+    """
+    return flags_loss if record == "labels" else partial(supervised_loss, smoothing=0.0)
+
+
+def named_rightly(logits: Tensor, labels: Tensor) -> Tensor:
+    """Return the fraction of images for which the class with the highest logit is correct."""
+    first = logits.argmax(1)
+    if labels.ndim == 1:
+        return (first == labels).double().mean()
+    return (labels.gather(1, first[:, None]) == PRESENT).double().mean()
+
+
+def chance(dataset: Dataset, split: str) -> float:
+    """Return the score of random guessing, in percent.
+
+    If images may have several classes, the score is an average precision. Random guessing then gets the percentage of
+    labels that are positive.
+    """
+    if dataset.facts.record == "class":
+        return 100 / dataset.classes
+    flags = _flags(dataset, split)
+    return 100 * float((flags == PRESENT).sum() / (flags != DIFFICULT).sum())
+
+
+def check_classes(dataset: Dataset, split: str) -> None:
+    """Raise DataError if a class has no training images, because a classifier could never learn it."""
+    absent = np.setdiff1d(np.arange(dataset.classes), _shown(dataset, split))
+    if absent.size:
+        first = ", ".join(dataset.manifest.classes[number] for number in absent[:3])
+        raise DataError(
+            f"{dataset.folder}: the list {split} has no image of {absent.size} of the {dataset.classes} classes "
+            f"({first}{', ...' if absent.size > 3 else ''}); train on a list with images of every class"
+        )
+
+
+def _shown(dataset: Dataset, split: str) -> NDArray[np.int64]:
+    """Return the class of each image in a split; if images may have several classes, return all classes that occur."""
+    if dataset.facts.record != "labels":
+        return Beton(dataset.beton(split)).labels[dataset.indices(split)]
+    return np.flatnonzero((_flags(dataset, split) == PRESENT).any(0))
+
+
+def _flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
+    """Return which classes each image of a split shows, as flags (images, classes)."""
+    file, positions = Beton(dataset.beton(split)), dataset.indices(split)
+    file.verify(positions)
+    return np.stack([decode_labels(file.target(position)) for position in positions.tolist()])

@@ -1,0 +1,136 @@
+"""Classify images by a vote of the training images with the most similar features, without any training.
+
+This is the weighted k-nearest-neighbour classifier of Wu et al. (2018, arXiv 1805.01978). Each of the k most similar
+training images votes for its class with the weight exp(s / temperature), where s is the cosine similarity.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.feature_cache import NotFiniteError
+from harness.evaluation.linear import frozen
+from harness.evaluation.scorer import Scorer
+from harness.evaluation.seal import Scores, Seal, choose_by_top1
+from harness.models.norm import norms
+from harness.models.resnet import ResNet
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Precision, Pretrain
+from harness.training.distributed import Ranks
+
+if TYPE_CHECKING:
+    from harness.specs.knn import Knn
+
+CHUNK = 1 << 14  # number of training images that are compared at a time, which limits the memory for similarities
+NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining
+
+
+@dataclass(frozen=True)
+class Bank:
+    """The features of all training images, scaled to length 1 (N, D), and the class of each image (N)."""
+
+    features: Tensor
+    labels: Tensor
+    classes: int
+
+    def votes(self, features: Tensor, neighbours: Sequence[int], temperature: float) -> Tensor:
+        """Return the votes for each class, (len(neighbours), B, classes), given the features of other images (B, D).
+
+        A number of neighbours that is larger than the bank means the whole bank.
+        """
+        similar, labels = self._nearest(F.normalize(features), max(neighbours))
+        # dividing all weights by the largest changes no decision, and prevents an overflow at low temperatures
+        weights = ((similar - similar[:, :1]) / temperature).exp()
+        none = weights.new_zeros(len(weights), self.classes)
+        return torch.stack([none.scatter_add(1, labels[:, :k], weights[:, :k]) for k in neighbours])
+
+    def _nearest(self, features: Tensor, count: int) -> tuple[Tensor, Tensor]:
+        """Return the similarities and classes of the most similar training images, the most similar first."""
+        similar, labels = features.new_empty(len(features), 0), self.labels.new_empty(len(features), 0)
+        for part, own in zip(self.features.split(CHUNK), self.labels.split(CHUNK), strict=True):
+            similar = torch.cat([similar, features @ part.to(features.dtype).T], dim=1)
+            labels = torch.cat([labels, own.expand(len(features), -1)], dim=1)
+            similar, places = similar.topk(min(count, similar.shape[1]))
+            labels = labels.gather(1, places)
+        return similar, labels
+
+
+class NearestNeighbours:
+    """Classifies images by the features that an encoder in eval mode computes for them and for the training images.
+
+    Every process computes the features of a part of the training images, and then holds the features of all.
+    """
+
+    def __init__(
+        self, encoder: ResNet, precision: Precision, dataset: Dataset, size: int, temperature: float, ranks: Ranks
+    ) -> None:
+        self._encoder, self._precision, self._temperature = encoder, precision, temperature
+        self._scorer = Scorer(dataset, size, ranks)
+        indices = dataset.indices("train")
+        # ImageNet's features take gigabytes, and a network in bfloat16 computes them with no higher precision anyway
+        dtype = torch.bfloat16 if precision == "bfloat16" else torch.float32
+        features = torch.zeros(len(indices), encoder.features, dtype=dtype, device=ranks.device)
+        labels = torch.zeros(len(indices), dtype=torch.int64, device=ranks.device)
+        for rows, view, own in self._scorer.batches("train", indices):
+            features[rows], labels[rows] = F.normalize(frozen(encoder, view, precision)).to(dtype), own
+        # on each process, the rows that other processes computed are zero, so the sum contains every image
+        self.bank = Bank(ranks.total(features), ranks.total(labels), dataset.classes)
+
+    def scores(self, split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
+        """Return the metrics on a split for each number of neighbours."""
+
+        def votes(view: Tensor) -> Tensor:
+            return self.bank.votes(frozen(self._encoder, view, self._precision), neighbours, self._temperature)
+
+        return self._scorer.scores(split, len(neighbours), votes)
+
+
+def evaluate(spec: Knn, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: Seal) -> Scores:
+    """Choose the number of neighbours on the held-out split, and test it; raise NotFiniteError for broken features."""
+    encoder, data = encoder.to(ranks.device).eval(), spec.data
+    classifier = NearestNeighbours(encoder, spec.precision, dataset, data.image_size, spec.temperature, ranks)
+    broken = int((~torch.isfinite(classifier.bank.features.sum(1))).sum())
+    if broken:
+        raise NotFiniteError(dataset.beton(data.train), broken)
+    tried = {f"neighbours={k}": k for k in spec.neighbours}
+    return choose_by_top1(spec.evaluation, data, tried, classifier.scores, seal, ranks)
+
+
+def online_images(spec: Pretrain) -> int:
+    """Return how many images of a split a measurement during a pretraining uses at most.
+
+    Training on an image costs at least six forward passes. Ten measurements, each on 1/200 as many images as the whole
+    training, therefore cost less than 1 % of it. Very short trainings pay more, so that enough neighbours remain.
+    """
+    facts = DATASETS[spec.data.dataset]
+    return max(10_000, spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid"))
+
+
+def online_knn(
+    spec: Pretrain, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
+) -> Callable[[ResNet], dict[str, float]] | None:
+    """Return a function that measures the held-out accuracies of an encoder during its pretraining.
+
+    The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
+    or no held-out images, call `note` with a message, and return None.
+    """
+    if dataset.facts.record != "class" or not dataset.manifest.counts["valid"]:
+        note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
+        return None
+    dataset = replace(dataset, excerpt=dataset.excerpt or online_images(spec))
+
+    def accuracies(encoder: ResNet) -> dict[str, float]:
+        groups = {id(layer.group): layer.group for layer in norms(encoder)}  # process groups cannot be copied
+        copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
+        classifier = NearestNeighbours(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
+        return classifier.scores("valid", [NEIGHBOURS])[0]
+
+    return accuracies

@@ -1,0 +1,148 @@
+"""The paper's linear evaluation: train a linear classifier on frozen features for each learning rate.
+
+All classifiers are trained at the same time. Table 7 also tests this evaluation with the augmentations of pretraining,
+with a loss that keeps the logits small, and with both. For logits x and labels y, the loss of Table 7 is
+
+    cross_entropy(tclip(x), y) + beta * average(tclip(x)^2),  where tclip(x) = a * tanh(x / a).
+
+The clipping function tclip does not change the order of the logits, so it cannot change the accuracy, and is left out
+when scores are computed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+
+from harness.data.augmentation.random_params import crop_flip
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.scorer import Scorer
+from harness.evaluation.seal import Scores, Seal, choose_by_top1
+from harness.models.resnet import ResNet, initialise
+from harness.specs.pretraining import Precision, View
+from harness.training.batches import Feed
+from harness.training.distributed import Ranks
+from harness.training.loop import Diverged
+from harness.training.precision import said_of
+from harness.training.schedules import cosine, peak_learning_rate, total_updates
+
+if TYPE_CHECKING:
+    from harness.specs.linear import Linear, LinearData
+
+
+class LinearEvaluation:
+    """Trains a linear classifier (a "head") for each learning rate; everything else is the same for all heads."""
+
+    name = "linear"
+
+    def __init__(self, spec: Linear, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+        self.spec, self.device, self.ranks = spec, ranks.device, ranks
+        self._feed = Feed(spec, (training_view(spec.data),), dataset, ranks)
+        self.total = total_updates(spec.epochs, self._feed.images, spec.batch)
+        self.encoder = encoder.to(self.device).eval().requires_grad_(False)
+        torch.manual_seed(spec.seed)
+        first = nn.Linear(encoder.features, dataset.classes)
+        initialise(first)  # initialised like the classifier in the paper's released code
+        self.heads = [nn.Linear(encoder.features, dataset.classes).to(self.device) for _ in spec.learning_rates]
+        for head in self.heads:  # all heads have the same initial weights, and differ only in their learning rate
+            head.load_state_dict(first.state_dict())
+        groups = [{"params": list(head.parameters()), "lr": 0.0} for head in self.heads]
+        self.optimizer: torch.optim.Optimizer
+        if spec.optimizer == "sgd":
+            self.optimizer = torch.optim.SGD(groups, momentum=spec.momentum, nesterov=True)
+        else:
+            self.optimizer = torch.optim.Adam(groups, betas=(spec.momentum, 0.999))
+        self._scorer = Scorer(dataset, spec.data.image_size, ranks)
+        self._last: tuple[int, Tensor] | None = None  # the number of the last update, and the loss of each head
+
+    def feed(self, first: int) -> Iterator[tuple[Tensor, Tensor]]:
+        """Yield features and labels; if several evaluations train together, the features are computed only once."""
+        for batch in self._feed.batches(first, self.total):
+            ((view,),) = batch.groups
+            yield frozen(self.encoder, view, self.spec.precision), batch.labels
+
+    @staticmethod
+    def _logits(features: Tensor, heads: list[nn.Linear]) -> Tensor:
+        """Return the logits of all heads, (heads, B, classes), which a single matrix product computes."""
+        weight = torch.cat([head.weight for head in heads])
+        bias = torch.cat([head.bias for head in heads])
+        return F.linear(features, weight, bias).view(len(features), len(heads), -1).transpose(0, 1)
+
+    def update(self, step: int, batch: tuple[Tensor, Tensor]) -> None:
+        features, labels = batch
+        self.optimizer.zero_grad(set_to_none=True)
+        losses = classification_losses(self._logits(features, self.heads), labels, self.spec)
+        with self.ranks.averaging([parameter for head in self.heads for parameter in head.parameters()]):
+            losses.sum().backward()  # the gradient of each head depends only on its own loss
+        for group, base in zip(self.optimizer.param_groups, self.spec.learning_rates, strict=True):
+            group["lr"] = self._learning_rate(step, base)
+        self.optimizer.step()
+        self._last = step, losses.detach()
+
+    def _learning_rate(self, step: int, base: float) -> float:
+        if self.spec.optimizer == "adam":
+            return base
+        return cosine(step, self.total, peak_learning_rate(base, self.spec.batch))
+
+    def diagnose(self) -> dict[str, float]:
+        """Return the lowest loss of all heads; raise Diverged if no head has a finite loss."""
+        assert self._last is not None, "diagnostics follow an update"
+        losses = self.ranks.average(self._last[1])
+        finite = losses[torch.isfinite(losses)]
+        if len(finite) == 0:
+            raise Diverged(self._last[0] + 1, {})
+        return {"loss": float(finite.min())}
+
+    def state_dict(self) -> dict[str, Any]:
+        return {"heads": [head.state_dict() for head in self.heads], "optimizer": self.optimizer.state_dict()}
+
+    def load_state_dict(self, state: dict[str, Any]) -> None:
+        for head, saved in zip(self.heads, state["heads"], strict=True):
+            head.load_state_dict(saved)
+        self.optimizer.load_state_dict(state["optimizer"])
+
+    def score(self, seal: Seal) -> Scores:
+        """Choose the best head by its score on the held-out split, record the choice, and then test this head."""
+        names = [f"learning_rate={rate}" for rate in self.spec.learning_rates]
+        tried = dict(zip(names, self.heads, strict=True))
+        return choose_by_top1(self.spec.evaluation, self.spec.data, tried, self._scores, seal, self.ranks)
+
+    def _scores(self, split: str, heads: list[nn.Linear]) -> list[dict[str, float]]:
+        """Return the metrics of each head on a split."""
+
+        def logits(view: Tensor) -> Tensor:
+            return self._logits(frozen(self.encoder, view, self.spec.precision), heads)
+
+        return self._scorer.scores(split, len(heads), logits)
+
+    def close(self) -> None:
+        self._feed.close()
+
+
+def training_view(data: LinearData) -> View:
+    """Return how training images are augmented: by crop and flip, and by other operations of `data.view` if given."""
+    if data.view is None:
+        return crop_flip(data.crop_area, data.flip)
+    return replace(data.view, crop_area=data.crop_area, flip=data.flip)
+
+
+@torch.no_grad()
+def frozen(encoder: ResNet, view: Tensor, precision: Precision) -> Tensor:
+    """Return the encoder's features for a batch of images, without gradients, converted to the images' dtype."""
+    return said_of(encoder, view, precision)
+
+
+def classification_losses(logits: Tensor, labels: Tensor, spec: Linear) -> Tensor:
+    """Return the loss of every head, given logits of shape (heads, B, classes) and labels of shape (B)."""
+    if spec.logit_clip is not None:
+        logits = spec.logit_clip * torch.tanh(logits / spec.logit_clip)
+    each = F.cross_entropy(logits.flatten(0, 1), labels.repeat(len(logits)), reduction="none")
+    losses = each.view(len(logits), -1).mean(1)
+    if spec.logit_penalty:
+        losses = losses + spec.logit_penalty * logits.square().mean((1, 2))
+    return losses

@@ -1,0 +1,192 @@
+"""The linear evaluation for transfer to other datasets: logistic regression on frozen features.
+
+The regularisation strength is chosen on the held-out split. The final classifier is fitted on the training and held-out
+images together, and tested.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial, reduce
+from typing import TYPE_CHECKING, Protocol
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from harness.data.storage.targets import PRESENT
+from harness.evaluation.feature_cache import Features, FeatureStore
+from harness.evaluation.finetune import check_classes
+from harness.evaluation.logistic_regression.solver import Fit
+from harness.evaluation.metrics import classification
+from harness.evaluation.seal import Scores, Seal, SealError, Selection
+from harness.training import loop
+from harness.training.distributed import from_rank_0
+
+if TYPE_CHECKING:
+    from harness.specs.logistic import Logistic, Strengths
+
+ROWS = 1 << 12  # number of images that are scored together
+
+# A function of features, labels, number of classes and regularisation strengths; it returns a fit for each strength.
+Solver = Callable[[Tensor, Tensor, int, Sequence[float]], Iterable[Fit]]
+
+
+class NotingObserver(loop.Observer, Protocol):
+    """Receives a report about each fitted classifier, and messages for the user through `note`."""
+
+    def note(self, line: str) -> None: ...
+
+
+class UnfitError(loop.Diverged):
+    """Raised if the weights are not finite for any regularisation strength."""
+
+    def __init__(self, fits: int) -> None:
+        super().__init__(fits, {})
+        self.args = (f"none of the {fits} fits has finite weights",)
+
+
+class TransferEvaluation:
+    """Executes a transfer evaluation; every process has an instance of this class.
+
+    All processes compute features. Only the first process fits and scores classifiers, and it sends the results to the
+    others.
+    """
+
+    def __init__(self, spec: Logistic, store: FeatureStore, solver: Solver, observer: NotingObserver) -> None:
+        check_classes(store.dataset, spec.data.train)
+        self.spec, self.strengths = spec, strengths_of(spec.strengths)
+        self.total = len(self.strengths) + 1  # one fit for each regularisation strength, and a final fit with the best
+        self._metric = store.dataset.facts.metric
+        self._store, self._solver, self._observer = store, solver, observer
+        self._started, self._resumed_at = time.monotonic(), 0
+        self._unfinished: list[str] = []
+        self._last: Fit  # the fit on training and held-out images together
+
+    def score(self, seal: Seal) -> Scores:
+        """Choose the regularisation strength on the held-out split, fit again including the held-out images, and test.
+
+        If an interrupted attempt has already recorded the best strength, this strength is used without repeating the
+        fits. If a stop is requested, Stopped is raised only after the features of a split have been saved, or after the
+        best strength has been recorded. At any other time, unfinished work would be lost.
+        """
+        data = self.spec.data
+        record = from_rank_0(lambda: self._recorded(seal))
+        for split in (data.train, data.select):
+            self._store.keep(split)
+            from_rank_0(lambda: self._end_if_asked(self._resumed_at))
+        from_rank_0(lambda: self._note_absent(data.select))
+        if record is None:
+            selection = self._selection()
+            record = from_rank_0(lambda: seal.record(selection))
+        chosen = str(record["chosen"])
+        from_rank_0(lambda: self._end_if_asked(len(self.strengths)))
+        if not from_rank_0(lambda: self._fit_on_all(self.strengths[self._candidates.index(chosen)])):
+            raise UnfitError(self.total)
+        found = seal.open(chosen, self._tested)
+        return Scores({f"{self.spec.evaluation}.{name}": value for name, value in found.items()}, record)
+
+    def _end_if_asked(self, done: int) -> None:
+        if self._observer.stopping():
+            raise loop.Stopped(done)
+
+    def _selection(self) -> Selection:
+        """Fit a classifier for every regularisation strength, and score it on the held-out split.
+
+        A classifier whose weights are not finite gets no score.
+
+        The fits run from the strongest regularisation to the weakest, because each starts from the previous results.
+        """
+        data, fits = self.spec.data, self._fits(self.strengths[::-1], self.spec.data.train)
+
+        def score(done: int) -> float | None:
+            fit = next(fits)
+            found = self._found(fit, data.select) if _finite(fit) else {}
+            self._report_fit(fit, done, {f"{data.select}.{name}": value for name, value in found.items()})
+            return found.get(self._metric)
+
+        # let the processes wait for each other after every fit, so that no process waits too long and gives up
+        scores = tuple(from_rank_0(partial(score, done)) for done in range(1, self.total))[::-1]
+        if all(one is None for one in scores):
+            raise UnfitError(len(scores))
+        return Selection(f"{self.spec.evaluation}.{data.select}.{self._metric}", self._candidates, scores)
+
+    def _recorded(self, seal: Seal) -> dict[str, object] | None:
+        """Return the record in which an interrupted attempt has noted the best strength; None if there is no record.
+
+        This method also tells the observer how many fits need not be repeated.
+        """
+        known = seal.recorded()
+        if known is not None:
+            self._resumed_at = len(self.strengths)
+        self._observer.resumed(self._resumed_at)
+        if known is not None and known["candidates"] != list(self._candidates):
+            raise SealError("the recorded choice was made among other strengths; retire the run to choose again")
+        return known
+
+    @property
+    def _candidates(self) -> tuple[str, ...]:
+        return tuple(_named(strength) for strength in self.strengths)
+
+    def _fits(self, strengths: Sequence[float], *splits: str) -> Iterator[Fit]:
+        """Yield a fit for each regularisation strength on the images of all `splits`, computed when it is requested."""
+        seen = reduce(Features.joined, [self._store.read(split) for split in splits])
+        yield from self._solver(seen.values, seen.labels, self._store.dataset.classes, strengths)
+
+    def _fit_on_all(self, strength: float) -> bool:
+        """Fit a classifier on the training and held-out images together; return whether its weights are finite."""
+        (self._last,) = self._fits([strength], self.spec.data.train, self.spec.data.select)
+        self._report_fit(self._last, self.total, {})
+        if self._unfinished:
+            unfinished = f"{len(self._unfinished)} of {self.total - self._resumed_at} fits"
+            self._observer.note(f"{unfinished} did not converge: {', '.join(self._unfinished)}")
+        return _finite(self._last)
+
+    def _tested(self) -> dict[str, float]:
+        test = self.spec.data.test
+        self._store.keep(test)
+        from_rank_0(lambda: self._note_absent(test))
+        return from_rank_0(lambda: self._found(self._last, test))
+
+    def _found(self, fit: Fit, split: str) -> dict[str, float]:
+        """Return the metrics of a fitted classifier on a split."""
+        seen, data = self._store.read(split), self._store.dataset
+        tally = classification.tally(data.facts.record, 1, len(seen.labels), data.classes, self._store.device)
+        for rows in torch.arange(len(seen.labels), device=self._store.device).split(ROWS):
+            logits = seen.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
+            tally.add(rows, logits[None], seen.labels[rows])
+        (found,) = tally.results()
+        return found
+
+    def _report_fit(self, fit: Fit, done: int, scores: dict[str, float]) -> None:
+        """Report the metrics of a finished fit, and the progress, to the observer."""
+        if not fit.converged:
+            self._unfinished.append(_named(fit.strength))
+        numbers = {"lambda": fit.strength, "iterations": float(fit.iterations), "objective": fit.objective, **scores}
+        finite = {f"logistic.{name}": value for name, value in numbers.items() if math.isfinite(value)}
+        self._observer.report(done, finite)
+        seconds = time.monotonic() - self._started
+        self._observer.progress(loop.Progress(done, self.total, seconds, self._resumed_at))
+
+    def _note_absent(self, split: str) -> None:
+        """Tell the observer how many classes have no image in a split, if this affects the metric."""
+        labels, classes = self._store.read(split).labels, self._store.dataset.classes
+        shown = int((labels == PRESENT).any(0).sum()) if labels.ndim > 1 else len(labels.unique())
+        if shown < classes and self._metric != "top1":
+            absent = f"{classes - shown} of the {classes} classes"
+            self._observer.note(f"{split} has no image of {absent}; {self._metric} averages over the others")
+
+
+def strengths_of(given: Strengths) -> tuple[float, ...]:
+    """Return the regularisation strengths from the weakest to the strongest, evenly spaced on a logarithmic scale."""
+    return tuple(np.geomspace(given.low, given.high, given.count).tolist())
+
+
+def _named(strength: float) -> str:
+    return f"lambda={strength:.6g}"
+
+
+def _finite(fit: Fit) -> bool:
+    return bool(torch.isfinite(fit.weight).all() and torch.isfinite(fit.bias).all())

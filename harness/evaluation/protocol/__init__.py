@@ -1,1 +1,0 @@
-"""Code that all evaluations use: compute features and scores, choose the best candidate, and guard the test split."""

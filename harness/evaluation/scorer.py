@@ -1,0 +1,81 @@
+"""Score classifiers on all images of a split, using the centre of each image."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from harness.core.errors import DataError
+from harness.data.augmentation import augment
+from harness.data.augmentation.random_params import Draws, centre
+from harness.data.loading.batch import Integers, labels_of
+from harness.data.loading.loader import Loader
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.metrics import classification
+from harness.training.distributed import Ranks
+from harness.training.supervised import Supervised
+
+SCORE_BATCH = 256
+
+
+class Scorer:
+    """Scores classifiers on a dataset; each process works on a part of the images."""
+
+    def __init__(self, dataset: Dataset, size: int, ranks: Ranks) -> None:
+        self._dataset, self._size, self._device = dataset, size, ranks.device
+        self._ranks, self._threads = ranks, ranks.threads
+
+    def scores(
+        self,
+        split: str,
+        classifiers: int,
+        logits: Callable[[Tensor], Tensor],
+        apart_from: str | None = None,
+    ) -> list[dict[str, float]]:
+        """Return a dictionary for each classifier, with its metrics on a split, such as `top1`.
+
+        Args:
+            split: The split to score.
+            classifiers: Number of classifiers.
+            logits: A function that returns the logits of all classifiers, (classifiers, B, C), for a batch of images.
+            apart_from: The name of another split, whose images are left out of the score.
+
+        """
+        data = self._dataset
+        indices = data.indices(split)
+        if apart_from is not None:
+            indices = np.setdiff1d(indices, data.indices(apart_from))
+            if not len(indices):
+                raise DataError(f"{data.folder}: every image of {split} is in {apart_from} too; none is left to score")
+        tally = classification.tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
+        for rows, view, labels in self.batches(split, indices):
+            with torch.no_grad():
+                tally.add(rows, logits(view), labels)
+        tally.gather(self._ranks)
+        return tally.results()
+
+    def batches(self, split: str, indices: Integers) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+        """Yield this process's part of the images in batches: their rows in `indices`, their pixels and their labels.
+
+        `indices` holds the positions of the images in the file that contains `split`.
+        """
+        data, plan = self._dataset, self._ranks.plan
+        rows = torch.arange(len(indices), device=self._device)[plan.rank :: plan.world]
+        with Loader(data.beton(split), SCORE_BATCH, self._size, self._threads, self._device) as loader:
+            for batch in loader.batches(indices[plan.rank :: plan.world], _centre):
+                view = augment.views(batch.crops[0], batch.draws[0], data.mean, data.std, self._threads)
+                yield rows[batch.offset.start : batch.offset.stop], view, labels_of(batch, data.facts.record)
+
+
+def own_accuracy(task: Supervised, scorer: Scorer) -> dict[str, float]:
+    """Return the test accuracy of the classifier that supervised training has trained together with the encoder."""
+    (found,) = scorer.scores("test", 1, lambda view: task.logits(view)[None])
+    return {f"{task.name}.{name}": found[name] for name in ("top1", "top5")}
+
+
+def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[Draws]:
+    """Return the augmentation parameters that crop each image to its central square; only this square is scored."""
+    return (centre(height, width),)

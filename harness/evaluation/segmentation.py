@@ -1,0 +1,119 @@
+"""Train and score a network for semantic segmentation, which consists of an encoder and a fully convolutional head."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from harness.data.loading.dense_loader import Scenes
+from harness.data.loading.segmentation_crops import CentralCrop, MaskCrops, RandomCrop
+from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.targets import VOID
+from harness.evaluation.metrics.dense import MaskTally
+from harness.evaluation.seal import Scores, Seal, held_out
+from harness.methods.supervised import pixel_loss
+from harness.models import norm
+from harness.models.pixel_networks import FCN
+from harness.models.resnet import ResNet
+from harness.training import invariants
+from harness.training.batches import SceneFeed
+from harness.training.distributed import Ranks
+from harness.training.finetune_base import FinetuneBase
+from harness.training.schedules import tenths
+from harness.training.step import descend
+from harness.training.supervised import descended
+
+if TYPE_CHECKING:
+    from harness.specs.segmentation import Segmentation
+
+SCORE_BATCH = 16
+
+
+class SegmentationTraining(FinetuneBase[FCN]):
+    """Trains a segmentation network on masks.
+
+    Batch norm uses the statistics of the whole update batch in training, and the running statistics for scores.
+    """
+
+    name = "segmentation"
+
+    def __init__(self, spec: Segmentation, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+        self.spec, self.ranks, self.total = spec, ranks, spec.steps
+        self._dataset, self._device = dataset, ranks.device
+        crop = RandomCrop(spec.crop, spec.scales, spec.flip, spec.seed)
+        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskCrops.of, ranks)
+        torch.manual_seed(spec.seed)
+        network = FCN(encoder, dataset.classes)
+        network.to(self._device).train()
+        norm.set_group(network, ranks.group)
+        head = nn.ModuleList([network.head, network.classifier])
+        super().__init__(spec, self._feed, network, network.encoder, head)
+        self.compile_for(ranks.plan.microbatch, spec.crop, spec.crop, spec.precision)
+        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        # of the last update: the loss, the number of pixels that have a class, and how many were classified correctly
+        self._last: tuple[Tensor, Tensor, Tensor] | None = None
+
+    def learning_rate(self, step: int) -> float:
+        return tenths(step, self.total, self.spec.learning_rate, self.spec.drops)
+
+    def feed(self, first: int) -> Iterator[MaskCrops]:
+        return self._feed.batches(first, self.total)
+
+    def update(self, step: int, batch: MaskCrops) -> None:
+        seen = []
+
+        def losses() -> Iterator[Tensor]:
+            logits = self.network(self._images(batch))
+            seen.append(logits.detach())
+            yield pixel_loss(logits, batch.masks, void=VOID, gather=self.ranks.gather)
+
+        loss = descend(self, self, step, losses(), self.ranks)
+        # VOID pixels are not counted, because no predicted class has this value
+        named = (seen[0].argmax(1) == batch.masks).sum().double()
+        self._last = loss, (batch.masks != VOID).sum().double(), named
+        self._first.keep(step, batch.numbers, loss)
+
+    def diagnose(self) -> dict[str, float]:
+        assert self._last is not None, "diagnostics follow an update"
+        self._first.look()
+        loss, pixels, named = self._last
+        numbers = descended(loss, self, self.updates, self.ranks)
+        shown, right = (float(self.ranks.average(each)) for each in (pixels, named))
+        return {**numbers, "train_pixels": 100 * right / max(shown, 1.0)}
+
+    def results(self) -> dict[str, float]:
+        """Return the score on the held-out split."""
+        metric = self._dataset.facts.metric
+        return {held_out(self.spec): self.scores(self.spec.data.select)[metric]}
+
+    def score(self, _seal: Seal) -> Scores:
+        """Return the score on the held-out split; the test split is not opened."""
+        return Scores(self.results(), {})
+
+    @torch.no_grad()
+    def scores(self, split: str) -> dict[str, float]:
+        """Return the network's metrics on a split, computed from the central square of each image.
+
+        Pixels outside the central square are not scored. Each process works on a part of the images.
+        """
+        scenes, plan = Scenes(self._dataset, split, self.ranks.threads), self.ranks.plan
+        tally = MaskTally(self._dataset.classes, self._device)
+        network = self.network.eval()
+        order = np.arange(len(scenes))[plan.rank :: plan.world]
+        try:
+            for crops in scenes.batches(order, SCORE_BATCH, CentralCrop(self.spec.crop)):
+                batch = MaskCrops.of(crops, self._device)
+                tally.add(network(self._images(batch)), batch.masks)
+        finally:
+            scenes.close()
+            network.train()
+        tally.gather(self.ranks)
+        return tally.results()
+
+    def _images(self, batch: MaskCrops) -> Tensor:
+        """Return the images of a batch, normalised for the network."""
+        return batch.images(self._dataset.mean, self._dataset.std, self.network.classifier.weight.dtype)

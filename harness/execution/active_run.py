@@ -1,0 +1,247 @@
+"""Execute a run from its start to its final record, and load the encoder that an evaluation evaluates."""
+
+from __future__ import annotations
+
+import math
+import platform
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cached_property
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from harness.core.devices import device_name, forget_peak, is_accelerator, peak_bytes
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.seal import ScoredTask, Scores, Seal
+from harness.execution.context import RunContext
+from harness.execution.local_copies import dataset_of
+from harness.execution.run_observer import RehearsalObserver, RunObserver, unguarded
+from harness.interop.infer_architecture import Conventions, build
+from harness.interop.torch_files import load_tensors
+from harness.models.resnet import ResNet
+from harness.specs.base import Run, Subject, subject_of
+from harness.specs.pretraining import Imported
+from harness.specs.run_key import plain
+from harness.tracking.attempt import Attempt, begin
+from harness.tracking.code_digest import code_digest
+from harness.tracking.record import NETWORK, Origin, Record, Runs, read_spec
+from harness.training import loop
+from harness.training.checkpoint import Checkpoints
+from harness.training.distributed import Ranks, from_all_ranks, from_rank_0, world_and_rank
+from harness.training.loop import Diverged
+
+
+@dataclass(frozen=True)
+class ActiveRun:
+    """A run that is being executed, with everything that its execution needs.
+
+    Each process that works on a run has an `ActiveRun`, but only the first process has an `attempt` and writes the
+    run's files. `record` is the run's record in state "running".
+    """
+
+    spec: Run
+    record: Record
+    runs: Runs
+    folder: Path
+    attempt: Attempt | None
+    observer: RunObserver
+    context: RunContext
+
+    @cached_property
+    def dataset(self) -> Dataset:
+        """Return the dataset on which the run works."""
+        return dataset_of(self.spec.data.dataset, self.context, self.observer)
+
+    @cached_property
+    def ranks(self) -> Ranks:
+        """Return which part of each update this process computes."""
+        trained = self.spec.trained({key: read_spec(self.runs, key) for key in self.spec.repeats[:1]})
+        return ranks_of(trained, self.context)
+
+    def task(self, spec: Run, encoder: ResNet | None = None) -> Any:
+        """Create the object that trains an evaluation's network; by default, load the encoder that the spec names."""
+        module, _, name = spec.trainer.rpartition(".")
+        encoder = encoder or load_encoder(self.runs, str(subject_of(spec)))
+        return getattr(import_module(module), name)(spec, encoder, self.dataset, self.ranks)
+
+    def training(self, task: loop.Task) -> loop.Training:
+        """Prepare the training of a task, which continues from the latest checkpoint in the run's folder.
+
+        A rehearsal (`harness rehearse`) reports the progress only twice, because a report takes longer than an update.
+        """
+        reports = 2 if self.context.rehearsal else 50
+        return loop.Training(
+            task,
+            checkpoints=Checkpoints(self.folder / "checkpoints", self.observer.note),
+            observer=self.observer,
+            cadence=loop.Cadence(reports=reports, checkpoint_seconds=self.context.checkpoint_seconds),
+            ranks=self.ranks,
+        )
+
+    def train(self, task: loop.Task) -> dict[str, float]:
+        """Execute all remaining updates of a task, and return values for the field `cost` of the run's record."""
+        try:
+            loop.run(self.training(task))
+        finally:
+            task.close()
+        return self.spent(task.total)
+
+    def trained(self, task: ScoredTask) -> Record:
+        """Train the network of an evaluation and score it; return the final record."""
+        cost = self.train(task)
+        return self.done(task.score(Seal(self.folder)), cost)
+
+    def spent(self, updates: int) -> dict[str, float]:
+        """Return the given number of updates, and how many seconds the run took until its first update had ended."""
+        return {"first_update_s": self.observer.first_update_s, "updates": float(updates)}
+
+    def done(self, scores: Scores, cost: dict[str, float]) -> Record:
+        """Return the final record of an evaluation that has succeeded."""
+        selection = dict(scores.selection)
+        return replace(self.record, state="done", results=scores.results, selection=selection, cost=cost)
+
+    def diverged(self, end: Diverged) -> Record:
+        """Return the final record of a run whose loss is no longer finite."""
+        diagnostics = {f"{self.spec.kind}.{name}": value for name, value in end.diagnostics.items()}
+        finite = {name: value for name, value in diagnostics.items() if math.isfinite(value)}
+        return replace(self.record, state="diverged", error=str(end), results=finite)
+
+    def end(self, record: Record) -> Record:
+        """Write the final record, with the cost of the run added, and return it."""
+        world, _ = world_and_rank()
+        seen, spent_s = self.observer, self.observer.spent_s
+        cost = {"wall_s": spent_s, "worker_s": spent_s * world}
+        if seen.companions_s:
+            cost["companions_worker_s"] = seen.companions_s * world
+        if (peak := peak_bytes()) is not None:
+            cost["gpu_peak_bytes"] = float(peak)
+        if isinstance(seen, RehearsalObserver):
+            cost |= seen.measured()
+        ended = record.ended(record.state, time.time(), cost=cost | record.cost, notes=tuple(seen.notes))
+        if self.attempt is not None:
+            self.attempt.end(ended)
+            delete_checkpoints(self.folder)
+            delete_losers(self.runs, ended)
+        return ended
+
+
+def delete_checkpoints(folder: Path) -> None:
+    """Delete the checkpoints of a run that has ended, because they are large, and it never resumes from them."""
+    shutil.rmtree(folder / "checkpoints", ignore_errors=True)
+
+
+def delete_losers(runs: Runs, record: Record) -> None:
+    """Delete the networks of all candidates that a finished run has compared, except the network that it has chosen.
+
+    The chosen network is kept, because another run that compares the same candidates, or more of them, may choose it
+    too. No such run can choose one of the others.
+    """
+    chosen = str(record.selection.get("chosen"))
+    for key in record.spec.get("candidates", ()):
+        if not chosen.endswith(key):
+            with suppress(OSError):  # most kinds of candidates save no network; `harness gc` deletes what remains
+                (runs.folder(key) / NETWORK).unlink()
+
+
+def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool]) -> ActiveRun | Record | None:
+    """Begin an attempt at the run `key`, and return the run.
+
+    If the run has already ended, return its record instead; if another process is working on the run, return None. The
+    run stops early once `stop_requested` returns True.
+    """
+    runs = Runs(Path(context.runs))
+    spec = read_spec(runs, key, Run)
+    own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
+
+    def take() -> tuple[Record, Path | None] | None:
+        found = begin(runs, key, lambda before: _started(spec, key, context, before))
+        if not isinstance(found, Attempt):
+            return None if found is None else (found, None)
+        own.append(found)
+        return found.record, found.folder
+
+    taken = from_rank_0(take)
+    if taken is None:
+        return None
+    record, folder = taken
+    if folder is None:
+        return record
+    attempt = own[0] if own else None
+    nodes = from_all_ranks(context.node) if context.node else []
+    stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
+    told = (folder, attempt.check if attempt else unguarded, stop_requested, stop_files)
+    rung = context.rung_update
+    observer = RehearsalObserver(*told, interrupts=spec.pretrains) if context.rehearsal else RunObserver(*told, rung)
+    forget_peak()
+    return ActiveRun(spec, record, runs, folder, attempt, observer, context)
+
+
+def _started(spec: Run, key: str, context: RunContext, before: Record | None) -> Record:
+    """Return the first record of a new attempt; a run that was retired (`harness retire`) starts from the beginning."""
+    code = code_digest(spec.kind)
+    before = None if before is None or before.state == "retired" else before
+    return Record(
+        key=key,
+        kind=spec.kind,
+        state="running",
+        spec=plain(spec),
+        commit=context.commit,
+        code=code,
+        earlier=tuple(one for one in (before.origins if before else ()) if one != Origin(context.commit, code)),
+        environment=_environment(context, world_and_rank()[0]),
+        started_unix_s=before.started_unix_s if before else time.time(),
+    )
+
+
+def _environment(context: RunContext, world: int) -> dict[str, object]:
+    """Return the properties of this machine that may affect a run's speed, or the last digits of its results."""
+    device = torch.device(context.device)
+    gpu = {"gpu_share": context.gpu_share} if is_accelerator(device) else {}
+    if device.type == "cuda":
+        gpu["cudnn"] = torch.backends.cudnn.version()
+    return gpu | {
+        "python": platform.python_version(),
+        "torch": torch.__version__,
+        "machine": platform.machine(),
+        "device": device_name(device),
+        "threads": context.threads,
+        "world": world,
+    }
+
+
+def ranks_of(spec: Run, context: RunContext) -> Ranks:
+    """Return this process's rank among the processes that execute a run, and its part of the work."""
+    device, threads = torch.device(context.device), context.threads
+    if not spec.update_batch:  # each rank takes a part of the images
+        return Ranks.split(world_and_rank()[0], device, threads)
+    if spec.statistics_batch is None:
+        return Ranks.split(spec.update_batch, device, threads)
+    return Ranks.join(spec.update_batch, spec.statistics_batch, device, threads, context.silent_rank_s)
+
+
+def load_encoder(runs: Runs, key: str) -> ResNet:
+    """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
+    spec = read_spec(runs, key, Subject)
+    if spec.initial_seed is not None:
+        torch.manual_seed(spec.initial_seed)
+        return build_encoder(spec)
+    encoder = build_encoder(spec)
+    remedy, sha256 = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again", None
+    if isinstance(spec, Imported):
+        remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
+    encoder.load_state_dict(load_tensors(runs.folder(key) / "encoder.safetensors", remedy, sha256))
+    return encoder
+
+
+def build_encoder(spec: Subject) -> ResNet:
+    """Build the encoder that a spec describes, without loading its weights."""
+    # an imported encoder may differ from ours in its architecture, and in how it scales and pads images
+    if isinstance(spec, Imported):
+        return build(spec.encoder, spec.width, Conventions(spec.padding, spec.inputs))
+    return ResNet(*spec.architecture)

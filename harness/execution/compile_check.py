@@ -1,0 +1,235 @@
+"""Compile the updates of a training if a trial shows that compiled updates give the same numbers and are faster.
+
+Compilers have bugs, and a network can be trained with wrong gradients without any error message. For each new
+combination of network, batch, device and torch version, a few updates are therefore computed both with and without
+compilation. Each compiled update starts from the same state as the corresponding update without compilation, so that
+differences do not add up.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, fields
+from pathlib import Path
+
+import torch
+from torch import Tensor
+
+from harness.core.devices import device_name
+from harness.core.file_io import write_json
+from harness.models.norm import norms
+from harness.specs.pretraining import Precision
+from harness.specs.run_key import plain
+from harness.tracking.record import UPDATE_CHECKS, Runs
+from harness.training.compilation import (
+    TOLERANCES,
+    Backend,
+    all_ranks_compile,
+    compile_networks,
+    damp_residuals,
+)
+from harness.training.distributed import from_all_ranks, from_rank_0, world_and_rank
+from harness.training.pretraining import Pretraining
+from harness.training.state import State, SupervisedState, copied
+from harness.training.supervised import Supervised
+
+UPDATES = 4
+# The difference between the results of a compiled and a plain update is divided by the change that the update makes.
+# If an update changes almost nothing, the difference is divided by LEAST_ROUNDINGS times the rounding error instead.
+LEAST_ROUNDINGS = 100
+# Rounding errors have random directions, so they mostly cancel in sums. These quantities get a part of the tolerance.
+SUMS, SUMS_SHARE = ("loss", "length of the gradient", "running statistics"), 0.2
+
+# a function of a training's state and the number of the update; it executes the update and returns the loss
+Update = Callable[[State | SupervisedState, int], Tensor]
+
+
+@dataclass(frozen=True, kw_only=True)
+class UpdateCheck:
+    """The result of comparing compiled updates with updates that are not compiled.
+
+    Each difference in this class is the largest relative difference in any of the compared updates. Differences in the
+    running statistics and in the target network are relative to the change that an update makes. `plain_update_s` and
+    `compiled_update_s` are the shortest measured durations, because the first update also includes compilation.
+    """
+
+    loss_difference: float
+    gradient_difference: float
+    length_difference: float
+    statistics_difference: float
+    target_difference: float
+    plain_update_s: float
+    compiled_update_s: float
+
+    def agrees(self, precision: Precision) -> bool:
+        """Return whether compiled and plain updates give similar enough results; a difference of NaN is too large."""
+        limit = TOLERANCES[precision]
+        return all(off <= limit * (SUMS_SHARE if name in SUMS else 1) for name, off in self.differences.items())
+
+    @property
+    def differences(self) -> dict[str, float]:
+        """Return the relative differences in the loss, gradient, running statistics and target network, by name."""
+        return {
+            "loss": self.loss_difference,
+            "gradient": self.gradient_difference,
+            "length of the gradient": self.length_difference,
+            "running statistics": self.statistics_difference,
+            "target network": self.target_difference,
+        }
+
+
+def compile_where_proven(
+    task: Pretraining | Supervised,
+    key: str,
+    runs: Runs,
+    device: torch.device,
+    note: Callable[[str], None],
+    backend: Backend = "inductor",
+) -> bool:
+    """Compile the networks of a training if trial updates show that compiled code gives the same numbers and is faster.
+
+    The trial's result is stored in the folder UPDATE_CHECKS, under a hash of everything that the kernels depend on, and
+    reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the networks
+    are compiled.
+    """
+    if not all_ranks_compile(device, note):
+        return False
+    facts = _facts(task, device)
+    digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
+    path = runs.path.parent / UPDATE_CHECKS / f"{digest}.json"
+    found = from_rank_0(lambda: _known(path))
+    if found is None:
+        found = _trial(task, note, backend)
+        if found is None:
+            return False
+        if world_and_rank()[1] == 0:
+            told = {"facts": facts, "run": key, "updates": task.total, "found": asdict(found)}
+            # `harness plan` reads the entry "agrees"
+            write_json(path, told | {"agrees": found.agrees(task.spec.precision)})
+    if not found.agrees(task.spec.precision):
+        off = ", ".join(f"{name} {difference:.2g}" for name, difference in found.differences.items())
+        note(f"updates are not compiled, because compiled ones differ from plain torch (relative: {off}): {path}")
+    elif found.compiled_update_s < found.plain_update_s:
+        compile_networks(task.state, backend)
+        return True
+    return False
+
+
+def _trial(task: Pretraining | Supervised, note: Callable[[str], None], backend: Backend) -> UpdateCheck | None:
+    """Compare updates on all ranks; return the worst of their results, or None if the trial has failed on any rank."""
+    own: UpdateCheck | str
+    try:
+        own = compare(task.state, task.trial_update, backend)
+    except Exception as error:  # the compiler may fail in many ways, and memory may be too small
+        own = f"{type(error).__name__}: {error}".partition("\n")[0]
+    found = from_all_ranks(own)
+    if reasons := [one for one in found if isinstance(one, str)]:
+        note(f"updates are not compiled, because a trial failed ({reasons[0]})")
+        return None
+    return UpdateCheck(
+        **{part.name: _worst([getattr(one, part.name) for one in found]) for part in fields(UpdateCheck)}
+    )
+
+
+def _facts(task: Pretraining | Supervised, device: torch.device) -> dict[str, object]:
+    """Return everything that affects the compiled code of an update."""
+    spec, plan = task.spec, task.ranks.plan
+    return {
+        "model": plain(spec.model),
+        "objective": plain(spec.objective),
+        "image_size": spec.data.image_size,
+        "precision": spec.precision,
+        "microbatch": plan.microbatch,
+        "groups": plan.groups_per_rank,
+        "ranks_of_group": plan.ranks_per_group,
+        "recomputes": any(getattr(part, "recomputes", False) for one in task.state.networks for part in one.modules()),
+        "world": world_and_rank()[0],
+        "device": device_name(device),
+        "torch": torch.__version__,
+    }
+
+
+def _known(path: Path) -> UpdateCheck | None:
+    """Return the result of an earlier trial; None if there was no trial, or if its file cannot be read."""
+    try:
+        return UpdateCheck(**json.loads(path.read_text(encoding="utf-8"))["found"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+
+
+def compare(state: State | SupervisedState, make: Update, backend: Backend = "inductor") -> UpdateCheck:
+    """Compare compiled updates with updates that are not compiled.
+
+    All updates work on copies of `state`, which does not change.
+    """
+    plain = copied(state)
+    rows = []
+    for number in range(UPDATES):
+        damp_residuals(plain.networks)
+        fast = copied(plain)
+        compile_networks(fast, backend)
+        statistics, target = _statistics(plain), _target(plain)
+        (fast_loss, fast_s), (plain_loss, plain_s) = _timed(make, fast, number), _timed(make, plain, number)
+        differences = (
+            abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss is a difference that can be 0
+            _distance(_gradient(fast), _gradient(plain)),
+            _distance(_gradient(fast).norm(), _gradient(plain).norm()),
+            _change_distance(_statistics(fast), _statistics(plain), statistics),
+            _change_distance(_target(fast), _target(plain), target),
+        )
+        rows.append((*differences, plain_s, fast_s))
+    losses, gradients, lengths, moved_statistics, moved_targets, plain_times, fast_times = zip(*rows, strict=True)
+    return UpdateCheck(
+        loss_difference=_worst(losses),
+        gradient_difference=_worst(gradients),
+        length_difference=_worst(lengths),
+        statistics_difference=_worst(moved_statistics),
+        target_difference=_worst(moved_targets),
+        plain_update_s=min(plain_times),
+        compiled_update_s=min(fast_times),
+    )
+
+
+def _timed(make: Update, state: State | SupervisedState, number: int) -> tuple[float, float]:
+    began = time.monotonic()
+    loss = float(make(state, number))  # converting the loss to a number waits until the device has finished
+    return loss, time.monotonic() - began
+
+
+def _gradient(state: State | SupervisedState) -> Tensor:
+    return torch.cat([parameter.grad.flatten() for parameter in state.parameters() if parameter.grad is not None])
+
+
+def _statistics(state: State | SupervisedState) -> Tensor:
+    """Return a copy of the running statistics of all networks."""
+    layers = [layer for network in state.networks for layer in norms(network)]
+    return _joined([tensor for layer in layers for tensor in (layer.running_mean, layer.running_var)])
+
+
+def _target(state: State | SupervisedState) -> Tensor:
+    """Return a copy of the target network's weights, or a single 0 if there is no target network."""
+    network = state.target.network if isinstance(state, State) else None
+    return _joined([] if network is None else list(network.parameters()))
+
+
+def _joined(tensors: list[Tensor]) -> Tensor:
+    return torch.cat([tensor.detach().flatten() for tensor in tensors]) if tensors else torch.zeros(1)
+
+
+def _change_distance(one: Tensor, other: Tensor, before: Tensor) -> float:
+    """Return the distance between two results of an update, relative to the change that the update makes."""
+    least = LEAST_ROUNDINGS * torch.finfo(other.dtype).eps * other.norm()
+    change = torch.maximum((other - before).norm(), least)
+    return float((one - other).norm() / change.clamp_min(torch.finfo(other.dtype).tiny))
+
+
+def _distance(one: Tensor, other: Tensor) -> float:
+    return float((one - other).norm() / other.norm().clamp_min(torch.finfo(other.dtype).tiny))
+
+
+def _worst(differences: Sequence[float]) -> float:
+    """Return the largest difference; if any difference is NaN, return NaN, which the built-in `max` may miss."""
+    return float(torch.tensor(differences, dtype=torch.float64).max())

@@ -1,0 +1,162 @@
+"""Copy datasets to the node's own disk when a run first reads them; later runs on the node use the same copy."""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import shutil
+import socket
+import stat
+import tempfile
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import IO, Any
+
+from harness.core.errors import DataError
+from harness.data.preparation.prepare import readable_size
+from harness.data.storage.prepared_dataset import Dataset, Manifest, open_dataset
+from harness.execution.context import RunContext
+from harness.execution.run_observer import RunObserver
+
+CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
+# number of images per split that a rehearsal reads, enough for four updates with the paper's batch of 4096 images
+EXCERPT_IMAGES = 16_384
+WAIT_SECONDS = 0.5  # seconds to wait before trying again to lock a copy that another process is making
+
+
+class NoCopyError(Exception):
+    """Raised when a file cannot be copied to the node's disk; the message says why."""
+
+
+def dataset_of(name: str, context: RunContext, observer: RunObserver) -> Dataset:
+    """Open a prepared dataset; if context.scratch is set, read its files from copies in this folder."""
+    dataset = open_dataset(name, Path(context.data))
+    if context.rehearsal:
+        dataset = replace(dataset, excerpt=EXCERPT_IMAGES)
+    if not context.scratch:
+        return dataset
+    return replace(dataset, nearest=Copies(dataset.manifest, Path(context.scratch), observer).nearest)
+
+
+def discard_copy(path: Path | None, context: RunContext) -> None:
+    """Delete a damaged file if it is a copy on the node's own disk, so that the next attempt makes a new copy."""
+    if path and context.scratch and path.is_relative_to(context.scratch) and not path.is_relative_to(context.data):
+        path.unlink(missing_ok=True)
+
+
+class Copies:
+    """Copies of a dataset's files on the node's own disk.
+
+    Each copy is in a folder that is named after the hash of its content, so that a new version of a file gets a new
+    copy. A copy gets its final name only when it is complete.
+
+    If a file cannot be copied, the run reads the original file, and the run's record says why. Reading the original
+    file may be slower than reading a copy, but gives the same results.
+    """
+
+    def __init__(self, manifest: Manifest, scratch: Path, observer: RunObserver) -> None:
+        self._manifest, self._scratch, self._observer = manifest, scratch, observer
+        self._decided: dict[Path, Path] = {}
+
+    def nearest(self, file: Path) -> Path:
+        """Return the path from which to read a file of the dataset; it stays the same throughout a run."""
+        if file not in self._decided:
+            try:
+                self._decided[file] = self._copy_of(file)
+            except (NoCopyError, OSError) as error:
+                on = f"HARNESS_SCRATCH={self._scratch} on {socket.gethostname()}"
+                self._observer.note(f"{file} is read from its original place, not from {on}: {error}")
+                self._decided[file] = file
+        return self._decided[file]
+
+    def _copy_of(self, file: Path) -> Path:
+        """Return the copy of a file, and make it first if necessary.
+
+        If a stop is requested before the copy is complete, return the path of the original file.
+        """
+        if not self._scratch.is_dir():
+            raise NoCopyError("there is no such folder")
+        stated = self._manifest.files[file.name]
+        copy = _private(self._scratch) / self._manifest.dataset / stated["sha256"][:16] / file.name
+        if _whole(copy, stated):
+            return copy
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        with (copy.parent / ".lock").open("w") as lock:
+            if not self._alone(lock):
+                return file
+            return copy if _whole(copy, stated) or self._made(file, copy, stated) else file
+
+    def _alone(self, lock: IO[str]) -> bool:
+        """Wait while another process makes the copy; return False if a stop is requested first."""
+        while True:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                if self._observer.stopping():
+                    return False
+                time.sleep(WAIT_SECONDS)
+            else:
+                return True
+
+    def _made(self, file: Path, copy: Path, stated: dict[str, Any]) -> bool:
+        """Make the copy atomically; return False if a stop is requested first.
+
+        Raises DataError if the content of the original does not match its recorded hash.
+        """
+        partial = copy.with_name(f".{copy.name}.partial")
+        partial.unlink(missing_ok=True)  # a process that was killed may have left an unfinished copy
+        _check_space(stated["bytes"], copy.parent)
+        digest = hashlib.sha256()
+        try:
+            with file.open("rb") as source, partial.open("wb") as target:
+                while chunk := source.read(CHUNK_BYTES):
+                    if self._observer.stopping():
+                        return False
+                    digest.update(chunk)
+                    target.write(chunk)
+                target.flush()
+                os.fsync(target.fileno())
+            if digest.hexdigest() != stated["sha256"]:
+                remedy = f"check it with `harness prepare {self._manifest.dataset} --check`"
+                raise DataError(
+                    f"{file} has changed since it was written: its sha256 is {digest.hexdigest()}; {remedy}"
+                )
+            partial.replace(copy)
+        finally:
+            partial.unlink(missing_ok=True)
+        return True
+
+
+def _private(scratch: Path) -> Path:
+    """Return the oldest folder for copies that only this user can enter; if there is none, create one.
+
+    The name ends in random letters, so that no other user can take it first. The time in the name lets processes that
+    start together agree on one folder; at worst, a dataset is copied twice.
+    """
+    prefix = f"harness-{os.getuid()}"
+    if not any(map(_is_private, scratch.glob(f"{prefix}*"))):
+        made = Path(tempfile.mkdtemp(prefix=f"{prefix}-{time.time_ns()}-", dir=scratch))
+        if not _is_private(made):
+            made.rmdir()
+            raise NoCopyError("new folders there are open to other users")
+    folder = min(filter(_is_private, scratch.glob(f"{prefix}*")), default=None)
+    if folder is None:
+        raise NoCopyError("its folders cannot be listed")
+    return folder
+
+
+def _is_private(folder: Path) -> bool:
+    found = folder.lstat()
+    return found.st_uid == os.getuid() and not found.st_mode & 0o077 and stat.S_ISDIR(found.st_mode)
+
+
+def _whole(copy: Path, stated: dict[str, Any]) -> bool:
+    return copy.exists() and copy.stat().st_size == stated["bytes"]
+
+
+def _check_space(needed: int, folder: Path) -> None:
+    free = shutil.disk_usage(folder).free
+    if needed > free:
+        raise NoCopyError(f"it needs {readable_size(needed)}, and only {readable_size(free)} are free there")

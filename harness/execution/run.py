@@ -1,0 +1,235 @@
+"""Execute one run in the current process, either in a sweep or for `harness train`.
+
+Evaluations that use the same image features are trained together, so that the encoder computes the features of each
+batch only once. Evaluations that are trained together have the same encoder and the same batches, but may differ in
+loss, learning rates and optimizer. Training evaluations together does not change their results.
+
+This module does not import Ray or MLflow, so that it also works on a machine that has only torch.
+"""
+
+from __future__ import annotations
+
+import errno
+import time
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+import torch
+
+from harness.config.method_file import COPY
+from harness.data.storage.beton import DamagedError, forget_checks
+from harness.evaluation.knn import online_knn
+from harness.evaluation.scorer import Scorer, own_accuracy
+from harness.evaluation.seal import ScoredTask, Seal
+from harness.execution.active_run import ActiveRun, load_encoder, start_run
+from harness.execution.compile_check import compile_where_proven
+from harness.execution.context import RunContext
+from harness.execution.local_copies import discard_copy
+from harness.execution.run_observer import never_requested, read_progress
+from harness.methods.own_method import OwnMethod
+from harness.models.resnet import recompute
+from harness.specs.base import Run
+from harness.specs.datasets import find_own
+from harness.specs.pretraining import Pretrain
+from harness.tracking.attempt import Attempt, BusyError, TakenOverError
+from harness.tracking.record import FINISHED, Record, RecordError, Runs, read_spec
+from harness.training import loop
+from harness.training.batches import noise
+from harness.training.checkpoint import Checkpoints
+from harness.training.compilation import all_ranks_compile, compile_encoder
+from harness.training.distributed import from_rank_0
+from harness.training.loop import Diverged, Stopped
+from harness.training.precision import precision_of, prepare_device
+from harness.training.pretraining import Pretraining, pretraining_task
+from harness.training.supervised import Supervised
+
+FULL = (errno.ENOSPC, errno.EDQUOT)
+
+
+class DiskFullError(RuntimeError):
+    """Raised when the disk is full; the run can resume from its last checkpoint once there is space."""
+
+
+def execute(
+    key: str, context: RunContext, companions: Sequence[str] = (), stop_requested: Callable[[], bool] = never_requested
+) -> Record:
+    """Execute the run `key` to its end, starting from its last checkpoint if there is one, and return its record.
+
+    Every process that works on the run calls this function, but only the first process writes files. `companions` are
+    the keys of linear evaluations that use the same image features as this run, and are trained together with it if
+    possible.
+
+    Raises BusyError if another sweep works on the run. Raises Stopped if a stop is requested by `stop_requested` or by
+    the file context.stop. A stop does not change the run's record, and the run can be resumed.
+    """
+    torch.set_num_threads(context.threads)
+    forget_checks()
+    find_own(Path(context.data))
+    runs, begun = Runs(Path(context.runs)), list[ActiveRun]()
+    try:
+        first = start_run(key, context, stop_requested)
+        if first is None:
+            raise BusyError(f"{runs.base(key)} is in use by another process")
+        # another sweep has finished the run since this sweep was planned
+        if isinstance(first, Record):
+            return first
+        begun.append(first)
+        for companion in companions:
+            theirs = join(first, companion, stop_requested)
+            if theirs is not None:
+                begun.append(theirs)
+        return _work(begun, context)
+    except DamagedError as error:
+        discard_copy(error.path, context)
+        raise
+    except OSError as error:
+        if error.errno in FULL:
+            raise _without_space(runs) from error
+        raise
+    finally:
+        for one in begun:
+            if one.attempt is not None:
+                one.attempt.release()
+
+
+def _work(begun: Sequence[ActiveRun], context: RunContext) -> Record:
+    """Execute all runs in `begun` to their end, and return the record of the first run."""
+    ended: dict[str, Record] = {}
+    try:
+        with _memory_explained(begun[0]):
+            for one, record in _ends(begun, context):
+                ended[one.record.key] = one.end(record)
+    # the run continues later, and the process that finishes it will write the final record
+    except (TakenOverError, Stopped):
+        raise
+    except Exception as error:
+        full = isinstance(error, OSError) and error.errno in FULL
+        for one in begun:
+            if one.attempt is not None and one.record.key not in ended:
+                _fail(one.attempt, _without_space(one.runs) if full else error, traceback.format_exc())
+        raise
+    return ended[begun[0].record.key]
+
+
+@contextmanager
+def _memory_explained(run: ActiveRun) -> Iterator[None]:
+    """Raise DeviceFullError if the GPU is full outside an update: in compilation, augmentation or scoring."""
+    try:
+        yield
+    except torch.OutOfMemoryError as error:
+        seen = read_progress(run.folder)
+        raise loop.DeviceFullError(seen.done if seen else 0, run.ranks) from error
+
+
+def _without_space(runs: Runs) -> DiskFullError:
+    return DiskFullError(f"no space is left for {runs.path}; free some, and the same command resumes the run")
+
+
+def _ends(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
+    """Yield each run with its final record as soon as the run has ended."""
+    first = begun[0]
+    prepare_device(precision_of(first.spec), torch.device(context.device))
+    if first.spec.features is not None:
+        yield from evaluate(begun)
+        return
+    try:  # every run that is not a pretraining is an evaluation
+        yield first, pretrain(first, first.spec) if isinstance(first.spec, Pretrain) else first.spec.evaluate(first)
+    except Diverged as end:
+        yield first, first.diverged(end)
+
+
+def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
+    """Pretrain an encoder and save it; return the final record."""
+    knn = online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
+    task = pretraining_task(spec, run.dataset, run.ranks, run.context.online_classifier, knn)
+    if isinstance(task, Pretraining) and spec.objective.method is not None:
+        task.state.method = OwnMethod(spec.objective, run.runs.base(run.record.key) / COPY)
+    if run.context.recomputes:
+        recompute(task.state.networks)
+    task.prove_feed(run.observer.note)
+    compiled = compile_where_proven(task, run.record.key, run.runs, run.ranks.device, run.observer.note)
+    cost = run.train(task)
+    if run.ranks.plan.rank == 0:
+        task.save_encoder(run.folder / "encoder.safetensors")
+    results = task.results()
+    if isinstance(task, Supervised):
+        results |= own_accuracy(task, Scorer(run.dataset, spec.data.image_size, run.ranks))
+    environment = run.record.environment | {"compiled": compiled}
+    return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost, environment=environment)
+
+
+def _fail(attempt: Attempt, error: Exception, trace: str) -> None:
+    with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
+        (attempt.folder / "traceback.txt").write_text(trace, encoding="utf-8")
+        attempt.end(attempt.record.ended("failed", time.time(), error=f"{type(error).__name__}: {error}"))
+
+
+def evaluate(evaluations: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Record]]:
+    """Train all evaluations on the same batches; yield each evaluation with its record as soon as it has ended.
+
+    Each evaluation writes its checkpoints, metrics, best candidate and scores to its own folder, with the same content
+    as if it were trained separately.
+    """
+    first, shared = evaluations[0], evaluations[0].spec.features
+    assert shared is not None, "only evaluations that share features are trained together"
+    ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
+    if all_ranks_compile(ranks.device, first.observer.note):
+        view = noise((ranks.plan.microbatch, 3, *2 * [shared.image_size]), 0, ranks.device, torch.float32)
+        encoder = compile_encoder(encoder.to(ranks.device).eval(), view, shared.precision)
+    going: dict[loop.Training, tuple[ActiveRun, ScoredTask]] = {}
+    with ExitStack() as held:
+        _share(evaluations)
+        for one in evaluations:
+            task = first.task(one.spec, encoder)
+            held.callback(task.close)
+            going[one.training(task)] = one, task
+        for training, end in loop.together(list(going)):
+            one, _ = going.pop(training)
+            yield one, one.diverged(end)
+            _share([other for other, _ in going.values()])
+        while going:
+            one, task = going.pop(next(iter(going)))
+            yield one, one.done(task.score(Seal(one.folder)), one.spent(task.total))
+            _share([other for other, _ in going.values()])
+
+
+def _share(going: Sequence[ActiveRun]) -> None:
+    """From now on, divide the elapsed time equally among the runs in `going`, which have not ended."""
+    for one in going:
+        one.observer.share(len(going))
+
+
+def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
+    """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
+
+    A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
+    on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
+    features of earlier updates are not computed again.
+    """
+    started = start_run(key, leader.context, stop_requested) if from_rank_0(lambda: _joins(leader, key)) else None
+    return started if isinstance(started, ActiveRun) else None
+
+
+def _joins(leader: ActiveRun, key: str) -> bool:
+    runs = leader.runs
+    try:
+        known = runs.read(key)
+    except RecordError:  # the user has to look at the damaged record first
+        return False
+    if known is not None and known.state in FINISHED:
+        return False
+    here = _update(runs.folder(key)) if known is not None and known.state != "retired" else 0
+    return here == _update(leader.folder) and read_spec(runs, key, Run).features == leader.spec.features
+
+
+def _update(folder: Path) -> int:
+    """Return the number of the update from which a run would continue."""
+    saved = Checkpoints(folder / "checkpoints", warn=_silent).latest()
+    return 0 if saved is None else saved[0]
+
+
+def _silent(_line: str) -> None:
+    """Ignore the warning about an unreadable checkpoint, because it is given again when the run continues."""

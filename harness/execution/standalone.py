@@ -1,0 +1,104 @@
+"""`harness train SPEC.json`: execute a single run from its spec, on a machine that needs only torch.
+
+This module does not import Ray, MLflow, FFCV or PyYAML. `harness sync` can send the results to MLflow later, from a
+machine on which MLflow is installed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import torch
+
+from harness.config.method_file import COPY, read_copy
+from harness.core.errors import ConfigError, first_line, one_line
+from harness.core.file_io import read_bounded
+from harness.core.signals import StopSignal, say
+from harness.execution.context import RunContext, online_classifier, online_knn, requested_scratch
+from harness.execution.run import DiskFullError, execute
+from harness.specs.base import Run, Spec, Subject, spec_from, subject_of
+from harness.specs.pretraining import Pretrain
+from harness.tracking.attempt import BusyError, busy_among
+from harness.tracking.record import FINISHED, Runs, read_spec, write_spec
+from harness.training.loop import DeviceFullError, Stopped
+from harness.training.precision import precision_of, prepare_device
+
+SPEC_BYTES = 1_000_000  # the largest allowed size of a spec file in bytes; real specs are much smaller
+
+
+def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) -> int:
+    """Execute the run that the file `spec` describes and print its results.
+
+    If SIGTERM or SIGINT ends the run, it can be resumed.
+    """
+    try:
+        parsed: Spec = spec_from(json.loads(read_bounded(spec, SPEC_BYTES)))
+    except RecursionError:
+        raise ConfigError(f"{spec}: is nested too deeply") from None
+    # the file cannot be read, is too large, or is not valid JSON or a valid spec
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"{spec}: {error}") from None
+    if isinstance(parsed, Pretrain) and parsed.objective.method is not None:
+        read_copy(spec.with_name(COPY), parsed.objective.method.sha256)
+    runs = Runs(home.resolve() / "runs")
+    _check(spec, parsed, device, runs)
+    context = RunContext(
+        runs=str(runs.path),
+        data=str((data or home / "data").resolve()),
+        commit=os.environ.get("HARNESS_COMMIT", "unknown"),
+        threads=threads,
+        device=device,
+        online_classifier=online_classifier(),
+        online_knn=online_knn(),
+        scratch=requested_scratch(),
+    )
+    key = write_spec(runs, parsed)
+    busy_among([runs.folder(key)])  # wait until it is clear whether another process is still working on the run
+    with StopSignal() as notice:
+        try:
+            record = execute(key, context, stop_requested=notice.given)
+        except Stopped as end:
+            say(f"{end}; progress is saved, and the same command resumes from there")
+            return notice.exit_code
+        except (BusyError, DiskFullError, DeviceFullError) as error:
+            raise ConfigError(str(error)) from None
+    print(f"{record.state}: {runs.folder(key)}")
+    for note in record.notes:
+        print(f"note: {one_line(note)}")
+    for name, value in {**record.results, **record.flags}.items():
+        print(f"  {name}: {value:g}")
+    return 0
+
+
+def _check(path: Path, spec: Spec, device: str, runs: Runs) -> None:
+    """Raise ConfigError if the run cannot succeed, before any file is written."""
+    if not isinstance(spec, Run):
+        which = "imported" if spec.kind == "imported" else "untrained"
+        raise ConfigError(
+            f"{path}: an {which} encoder needs no training; give the spec of a pretraining or an evaluation"
+        )
+    subject = subject_of(spec)
+    for key in spec.needs:
+        record = runs.read(key)
+        if key != subject and (record is None or record.state not in FINISHED):
+            raise ConfigError(f"{path}: needs candidate {key}, which has not finished in {runs.path}; train it first")
+    if subject is not None and (subject in spec.needs or spec.repeats):
+        _check_encoder(path, subject, runs)
+    try:
+        torch.empty(0, device=device)
+    except (RuntimeError, AssertionError) as error:
+        raise ConfigError(f"--device {device}: {first_line(error)}") from None
+    prepare_device(precision_of(spec), torch.device(device))
+
+
+def _check_encoder(path: Path, subject: str, runs: Runs) -> None:
+    """Raise ConfigError if the encoder to evaluate does not exist.
+
+    An untrained encoder needs no file, because it is created when it is evaluated.
+    """
+    if (runs.folder(subject) / "encoder.safetensors").exists():
+        return
+    if not (runs.base(subject) / "spec.json").exists() or read_spec(runs, subject, Subject).initial_seed is None:
+        raise ConfigError(f"{path}: evaluates {subject}, which has no encoder in {runs.path}; train it first")

@@ -1,0 +1,259 @@
+"""Import encoders from other projects as finished runs, and export trained encoders to files."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import torch
+import yaml
+from safetensors.torch import save
+from torch import Tensor
+
+from harness.config.declarations import folder_of_kind
+from harness.config.yaml_document import read_yaml
+from harness.core.errors import ConfigError
+from harness.core.file_io import write_durably
+from harness.data.augmentation.random_params import CENTRE
+from harness.interop.deepmind_pickle import read_haiku
+from harness.interop.infer_architecture import DEEPMIND, SIMCLR, TORCH, Conventions, MismatchError, fit
+from harness.interop.simclr import Checkpoint, is_checkpoint, read_simclr
+from harness.interop.torch_files import (
+    load_tensors,
+    read_safetensors,
+    read_torch,
+    save_tensors,
+    tensors_sha256,
+)
+from harness.planning.site import Site, commit
+from harness.specs.base import Spec, Subject, subject_of
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.pretraining import Imported, Pretrain
+from harness.specs.run_key import plain, run_key
+from harness.tracking.record import Record, Runs, read_spec, write_spec
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
+_TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
+KNOWN = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
+
+
+def import_encoder(file: Path, name: str, here: Site, say: Callable[[str], None]) -> int:
+    """Store the encoder in `file` as a finished run, and describe it in experiments/imported/<name>.yaml.
+
+    For a TensorFlow checkpoint, `file` is the path of its index file, with or without `.index`, or the folder of the
+    checkpoint.
+    """
+    if not _NAME.fullmatch(name):
+        raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
+    tensors, conventions, source = _read_bundle(file) if is_checkpoint(file) else _read(file)
+    try:
+        encoder, width, state = fit(tensors)
+    except MismatchError as error:
+        raise ConfigError(f"{file}: {error}") from None
+    spec = Imported(
+        kind="imported",
+        encoder=encoder,
+        width=width,
+        padding=conventions.padding,
+        tensors_sha256=tensors_sha256(state),
+        inputs=conventions.inputs,
+    )
+    described = _describe(name, spec, source)
+    _keep(spec, state, source, here.runs)
+    shown = f"{encoder} of width {width}, {conventions}"
+    say(f"{shown}, from {source['origin']}: {here.runs.folder(run_key(spec))}")
+    say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
+    return 0
+
+
+def export_encoder(key: str, form: str, out: Path | None, here: Site, say: Callable[[str], None]) -> int:
+    """Write the encoder of the run `key` to a file that says how to use the encoder, and how it was trained.
+
+    With `form` set to `torchvision` or `timm`, the file can be loaded into a model of the library with this name; only
+    the weights of the model's classifier are missing. Such a file cannot contain texts, which are therefore written to
+    a JSON file beside it.
+    """
+    facts = facts_of(here.runs, key)
+    shown = f"{facts['encoder']} of width {facts['width']}, {facts['norm']} norm, {_conventions(facts)}"
+    if form != "safetensors" and not is_known(facts, form):
+        raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
+    tensors = trained_tensors(here.runs, key)
+    if form == "safetensors":
+        path = out or Path(f"{facts['encoder']}-{key}.safetensors")
+        write_safetensors(path, tensors, facts)
+    else:
+        path = out or Path(f"{facts['encoder']}-{key}.pth")
+        write_file(path, lambda file: torch.save(tensors, file))
+        write_file(path.with_name(f"{path.name}.json"), lambda file: file.write(json.dumps(facts, indent=1).encode()))
+    say(f"{shown}, of run {key}: {path}")
+    return 0
+
+
+def publish_encoder(key: str, folder: Path, here: Site) -> tuple[dict[str, Any], list[str]]:
+    """Write model.safetensors and, if timm has the model, config.json, with which timm loads it.
+
+    Return the facts about the encoder, and which of torchvision and timm have its model.
+    """
+    facts = facts_of(here.runs, key)
+    libraries = [library for library in KNOWN if is_known(facts, library)]
+    write_safetensors(folder / "model.safetensors", trained_tensors(here.runs, key), facts)
+    if "timm" in libraries:
+        config = json.dumps(_timm_config(facts), indent=1).encode()
+        write_file(folder / "config.json", lambda file: file.write(config))
+    return facts, libraries
+
+
+def _timm_config(facts: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the architecture of an encoder and the preparation of test images, in the form that timm reads."""
+    prepared = {
+        "input_size": [3, facts["image_size"], facts["image_size"]],
+        "mean": facts["mean"],
+        "std": facts["std"],
+        "interpolation": "bicubic",
+        "crop_pct": CENTRE[0] / CENTRE[1],
+        "num_classes": 0,
+        "first_conv": "conv1",
+        "classifier": "fc",
+    }
+    return {"architecture": facts["encoder"], "num_classes": 0, "pretrained_cfg": prepared}
+
+
+def facts_of(runs: Runs, key: str) -> dict[str, Any]:
+    """Return what other projects need to know about an encoder: architecture, inputs, settings, run key and commit.
+
+    An encoder expects (x - mean) / std, where x are the red, green and blue values of an image, from 0 to 1.
+    `image_size` is the height and width in pixels of the images of the pretraining; None if that is not known.
+    """
+    if not (runs.base(key) / "spec.json").exists():
+        raise ConfigError(f"there is no run {key} in {runs.path} yet; `harness status` shows the progress of all runs")
+    spec: Spec = read_spec(runs, key)
+    if not isinstance(spec, Subject):
+        raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_of(spec)}")
+    encoder, width, norm = spec.architecture
+    conventions = Conventions(spec.padding, spec.inputs) if isinstance(spec, Imported) else TORCH
+    normalised, record = conventions.inputs == "normalised", runs.read(key)
+    return {
+        "key": key,
+        "commit": ", ".join(dict.fromkeys(one.commit for one in record.origins)) if record else None,
+        "encoder": encoder,
+        "width": width,
+        "norm": norm,
+        **asdict(conventions),
+        "channels": "RGB",
+        "mean": IMAGENET_MEAN if normalised else (0.0, 0.0, 0.0),
+        "std": IMAGENET_STD if normalised else (1.0, 1.0, 1.0),
+        "image_size": spec.data.image_size if isinstance(spec, Pretrain) else None,
+        "spec": plain(spec),
+    }
+
+
+def is_known(facts: Mapping[str, Any], library: str) -> bool:
+    """Return whether torchvision or timm has the model of an encoder, under the same name."""
+    same = (facts["width"], facts["norm"], _conventions(facts)) == (1, "batch", TORCH)
+    return same and facts["encoder"] in KNOWN[library]
+
+
+def _conventions(facts: Mapping[str, Any]) -> Conventions:
+    return Conventions(facts["padding"], facts["inputs"])
+
+
+def trained_tensors(runs: Runs, key: str) -> dict[str, Tensor]:
+    """Return the weights of a run's encoder, with torchvision's parameter names."""
+    trained = runs.folder(key) / "encoder.safetensors"
+    if not trained.exists():
+        raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
+    return load_tensors(trained, f"run `harness retire {key} --reason damaged`, and the next sweep trains it again")
+
+
+def write_safetensors(path: Path, tensors: dict[str, Tensor], facts: Mapping[str, Any]) -> None:
+    """Write an encoder with its facts as metadata; all values that are not texts are written as JSON."""
+    told = {name: value if isinstance(value, str) else json.dumps(value) for name, value in facts.items()}
+    write_file(path, lambda file: file.write(save(tensors, {"format": "pt", **told})))
+
+
+def _read(file: Path) -> tuple[dict[str, Tensor], Conventions, dict[str, str]]:
+    """Read a checkpoint; return its tensors, how its encoder scales and pads images, and facts about the file.
+
+    The tensors have the same names as in torchvision.
+    """
+    sha256 = _sha256([file])
+    if file.suffix in (".pkl", ".pickle"):
+        return read_haiku(file), DEEPMIND, {"file": file.name, "origin": "haiku", "sha256": sha256}
+    if file.suffix in (".pth", ".pt", ".bin"):
+        return read_torch(file), TORCH, {"file": file.name, "origin": "torch", "sha256": sha256}
+    if file.suffix == ".safetensors":
+        return *read_safetensors(file), {"file": file.name, "origin": "safetensors", "sha256": sha256}
+    known = ".pkl (DeepMind's BYOL checkpoints), .index (SimCLR checkpoints), .pth, .pt, .bin or .safetensors"
+    raise ConfigError(f"{file}: must end in {known}")
+
+
+def _read_bundle(path: Path) -> tuple[dict[str, Tensor], Conventions, dict[str, str]]:
+    """Read a TensorFlow checkpoint, which consists of several files.
+
+    Like `_read`, return the tensors, how the encoder scales and pads images, and facts about the files.
+    """
+    checkpoint = Checkpoint(path)
+    tensors = read_simclr(checkpoint)
+    source = {"file": checkpoint.index.name, "origin": "tensorflow", "sha256": _sha256(checkpoint.files())}
+    return tensors, SIMCLR, source
+
+
+def _describe(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
+    """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
+    path = folder_of_kind("imported") / f"{name}.yaml"
+    own = {key: value for key, value in plain(spec).items() if key != "kind"}
+    if path.exists():
+        known = read_yaml(path).data
+        if {key: known.get(key) for key in own} != own:
+            raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
+        return path
+    path.parent.mkdir(parents=True, exist_ok=True)
+    heading = (
+        f"# An imported encoder: run {run_key(spec)}. If it is missing, import the source again with `harness import`."
+    )
+    text = heading + "\n" + yaml.safe_dump({**own, "source": dict(source)}, sort_keys=False)
+    write_durably(path, lambda file: file.write(text.encode()))
+    return path
+
+
+def _keep(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs) -> None:
+    started = time.time()
+    key = write_spec(runs, spec)
+    save_tensors(runs.folder(key) / "encoder.safetensors", state)
+    record = Record(
+        key=key,
+        kind=spec.kind,
+        state="running",
+        spec=plain(spec),
+        commit=commit(),
+        environment={"imported": dict(source)},
+        started_unix_s=started,
+    )
+    runs.write(record.ended("done", time.time()))
+
+
+def write_file(path: Path, write: Callable[..., object]) -> None:
+    """Write a file that the user has named by calling `write(file)`; raise ConfigError if this is impossible."""
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_durably(path, write)
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be written ({error.strerror}); name another file with --out") from None
+
+
+def _sha256(files: Iterable[Path]) -> str:
+    """Return a single SHA-256 hash of the contents of all files."""
+    digest = hashlib.sha256()
+    for file in files:
+        try:
+            with file.open("rb") as opened:
+                hashlib.file_digest(opened, lambda: digest)
+        except OSError as error:
+            raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
+    return digest.hexdigest()

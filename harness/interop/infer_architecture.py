@@ -1,0 +1,228 @@
+"""Find out the architecture of a ResNet from the tensors in a file, and build the matching network.
+
+How an imported encoder scales and pads images cannot be seen from its weights.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from harness.core.errors import ConfigError
+from harness.models.norm import BatchNorm
+from harness.models.resnet import ENCODERS, Basic, Bottleneck, ResNet, convolution
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+
+_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})")
+# the names of tensors that are ignored: torchvision's classifier, and the batch counters of its batch norms
+_LEFT_OUT = re.compile(r"fc\..*|.*\.num_batches_tracked")
+
+
+def pad_same(encoder: nn.Module) -> None:
+    """Make strided convolutions and max-pools pad their inputs like TensorFlow's option SAME; weights do not change.
+
+    For a stride of 1 and an odd kernel, torch and SAME pad in the same way. For a 3x3 kernel of stride 2 and an even
+    image side, SAME pads only on the right and at the bottom, but torch pads all sides, which shifts the result by one
+    pixel.
+    """
+    for layer in encoder.modules():
+        if isinstance(layer, nn.Conv2d | nn.MaxPool2d) and _first(layer.stride) > 1 and _first(layer.kernel_size) > 1:
+            layer.padding = (0, 0)
+            layer.register_forward_pre_hook(_pad)
+
+
+def _pad(layer: nn.Module, inputs: tuple[Tensor]) -> Tensor:
+    """Add zeros around the input, so that the output has a side length of ceil(side / stride).
+
+    If an odd number of rows or columns is added, the bottom or right side gets one more than the opposite side. Zeros
+    are also correct for max-pools, because their inputs come from a ReLU and are never negative.
+    """
+    (x,) = inputs
+    # compute the padding for every input, because `pixel_networks.dilate` may change the layer's stride and dilation
+    kernel, stride = 1 + _first(layer.dilation) * (_first(layer.kernel_size) - 1), _first(layer.stride)
+    top, bottom = _sides(x.shape[-2], kernel, stride)
+    left, right = _sides(x.shape[-1], kernel, stride)
+    return F.pad(x, (left, right, top, bottom))
+
+
+def _sides(side: int, kernel: int, stride: int) -> tuple[int, int]:
+    windows = -(-side // stride)
+    missing = max((windows - 1) * stride + kernel - side, 0)
+    return missing // 2, missing - missing // 2
+
+
+def _first(value: Any) -> int:
+    """Return the side of a square kernel or stride; torch stores one number for pools and two for convolutions."""
+    return int(value[0] if isinstance(value, tuple) else value)
+
+
+Padding = Literal["torch", "same", "same_pool"]
+Inputs = Literal["normalised", "unit"]
+
+
+@dataclass(frozen=True)
+class Conventions:
+    """How an encoder expects images to be scaled, and how its layers pad their inputs.
+
+    Attributes:
+        padding: How strided convolutions and max-pools pad: symmetrically, as in torch, or like TensorFlow's SAME (the
+            encoders of DeepMind's BYOL), or like SAME only in max-pools (SimCLR).
+        inputs: `normalised` for images from which ImageNet's mean was subtracted and which were divided by its standard
+            deviation, or `unit` for values from 0 to 1 (SimCLR).
+
+    """
+
+    padding: Padding = "torch"
+    inputs: Inputs = "normalised"
+
+    def __str__(self) -> str:
+        return f"{self.padding} padding and {self.inputs} inputs"
+
+    def adopt(self, encoder: ResNet) -> None:
+        """Make `encoder` pad and scale normalised images by these conventions, without changing its weights."""
+        if self.inputs == "unit":
+            # undo the normalisation before padding, because encoders for values from 0 to 1 expect a black border
+            encoder.conv1.register_forward_pre_hook(_unit)
+        if self.padding == "same":
+            pad_same(encoder)
+        elif self.padding == "same_pool":
+            pad_same(encoder.pool)
+
+
+TORCH = Conventions()
+DEEPMIND = Conventions(padding="same")
+SIMCLR = Conventions(padding="same_pool", inputs="unit")
+
+
+def _unit(_conv: nn.Module, inputs: tuple[Tensor]) -> Tensor:
+    """Undo the normalisation of the images: x * std + mean."""
+    (x,) = inputs
+    mean, std = (x.new_tensor(values)[:, None, None] for values in (IMAGENET_MEAN, IMAGENET_STD))
+    return x * std + mean
+
+
+class MismatchError(ConfigError):
+    """Raised for the first tensor that does not fit a ResNet; the message says what was found and what is required."""
+
+
+@dataclass(frozen=True)
+class Shape:
+    """The architecture of a ResNet; `stages` holds the number of blocks and of channels for each stage.
+
+    The output of a bottleneck block has four times as many channels as `stages` says. The architecture can be written
+    as a text such as `bottleneck-64-3x64-4x128-6x256-3x512`: the type of block, the channels of the first layer, and
+    the stages.
+    """
+
+    block: Literal["basic", "bottleneck"]
+    stem: int
+    stages: tuple[tuple[int, int], ...]
+
+    def __str__(self) -> str:
+        return "-".join([self.block, str(self.stem), *(f"{blocks}x{channels}" for blocks, channels in self.stages)])
+
+
+def fit(tensors: Mapping[str, Tensor]) -> tuple[str, int, dict[str, Tensor]]:
+    """Return the encoder's name and width, and its tensors in single precision, from tensors with torchvision's names.
+
+    The returned name is a key of ENCODERS or, for any other architecture, the text form of its `Shape`. Raises
+    MismatchError if the tensors do not fit a ResNet.
+    """
+    encoder, width = _named(shape_of(tensors), tensors["conv1.weight"].shape)
+    state = {}
+    with torch.device("meta"):
+        wanted = build(encoder, width).state_dict()
+    for name, want in wanted.items():
+        if name not in tensors:
+            raise MismatchError(f"{name} is missing; {encoder} of width {width} needs {_size(want)}")
+        if tensors[name].shape != want.shape or not tensors[name].is_floating_point():
+            found = f"found {_size(tensors[name])} of {str(tensors[name].dtype).removeprefix('torch.')}"
+            raise MismatchError(f"{name}: {found}; {encoder} of width {width} needs {_size(want)} of float32")
+        state[name] = tensors[name].detach().float().clone(memory_format=torch.contiguous_format)
+    for name, tensor in tensors.items():
+        if name not in wanted and not _LEFT_OUT.fullmatch(name):
+            raise MismatchError(f"{name}: found {_size(tensor)}; {encoder} of width {width} has no tensor of that name")
+    return encoder, width, state
+
+
+def shape_of(tensors: Mapping[str, Tensor]) -> Shape:
+    """Find the architecture of a ResNet from the names of its tensors and the sizes of a few convolutions.
+
+    The function `fit` checks the sizes of all tensors later.
+    """
+    stem = _first_of("conv1.weight", tensors)
+    stages: list[tuple[int, int]] = []
+    while (first := f"layer{len(stages) + 1}.0.conv1.weight") in tensors or not stages:
+        channels = _first_of(first, tensors)
+        blocks = 1
+        while first.replace(".0.", f".{blocks}.") in tensors:
+            blocks += 1
+        stages.append((blocks, channels))
+    return Shape("bottleneck" if "layer1.0.conv3.weight" in tensors else "basic", stem, tuple(stages))
+
+
+def build(encoder: str, width: int, conventions: Conventions = TORCH) -> ResNet:
+    """Build the network of an imported encoder, with initial weights."""
+    unnamed = _TEXT.fullmatch(encoder)
+    net = ResNet(encoder, width) if unnamed is None else _shaped(unnamed)
+    conventions.adopt(net)
+    return net
+
+
+def _shaped(text: re.Match[str]) -> ResNet:
+    """Build a ResNet with four stages from the text that describes its architecture."""
+    block, stem, stages = text.groups()
+    kind = Basic if block == "basic" else Bottleneck
+    with torch.device("meta"):
+        net = ResNet("resnet18")
+    net.conv1, net.bn1 = convolution(3, int(stem), 7, 2, norm="batch"), BatchNorm(int(stem))
+    inputs = int(stem)
+    for name, stage in zip(net.stages, stages.removeprefix("-").split("-"), strict=True):
+        depth, channels = map(int, stage.split("x"))
+        blocks: list[nn.Module] = []
+        for j in range(depth):
+            blocks.append(kind(inputs, channels, 2 if name != net.stages[0] and j == 0 else 1, "batch"))
+            inputs = channels * kind.expansion
+        net.add_module(name, nn.Sequential(*blocks))
+    net.features = inputs
+    return net.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
+
+
+def _named(shape: Shape, first: torch.Size) -> tuple[str, int]:
+    """Return the name in ENCODERS and the width of the encoder with this architecture.
+
+    If several encoders fit, choose the one whose first convolution has weights of the shape `first`. If no encoder
+    fits, return the text that describes the architecture, and the width 1.
+    """
+    fitting = {}
+    for name, plan in ENCODERS.items():
+        width = shape.stem // plan.channels
+        if width and plan.depths == tuple(blocks for blocks, _ in shape.stages):
+            with torch.device("meta"):
+                net = ResNet(name, width)
+            if shape_of(net.state_dict()) == shape:
+                fitting[net.conv1.weight.shape] = name, width
+    if fitting:
+        return fitting.get(first) or next(iter(fitting.values()))
+    if len(shape.stages) != 4:
+        raise MismatchError(f"layer{len(shape.stages)} is the last of {len(shape.stages)} stages; a ResNet has 4")
+    return str(shape), 1
+
+
+def _first_of(name: str, tensors: Mapping[str, Tensor]) -> int:
+    """Return the number of output channels of a convolution."""
+    if name not in tensors:
+        raise MismatchError(f"{name} is missing; every ResNet has one")
+    if tensors[name].ndim != 4 or not tensors[name].numel():
+        raise MismatchError(f"{name}: found {_size(tensors[name])}; a ResNet needs outputs x inputs x height x width")
+    return len(tensors[name])
+
+
+def _size(tensor: Tensor) -> str:
+    return "x".join(map(str, tensor.shape)) or "a single number"

@@ -1,0 +1,129 @@
+"""Compute the loss that a run's spec defines for a pair of views, such as the loss of BYOL, SimCLR or RAFT.
+
+The best linear predictor for a batch (BYOL's Appendix J.2) can replace the trained predictor.
+
+RAFT's loss brings the predictions of the two views closer together, and moves the online network away from its target.
+Variants of BYOL's loss normalise projections as in Table 20 (Appendix G.6) of the BYOL paper, instead of dividing them
+by their length.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Literal
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+
+from harness.methods.byol_infonce import bootstrap_loss, regression_loss, tangential
+from harness.specs.pretraining import Objective
+
+EPSILON = 1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
+
+# singular values below this fraction of the largest are ignored, because 1 / s would amplify their rounding errors
+CUTOFF = 1e-5
+
+
+def pair_loss(
+    objective: Objective,
+    predictions: tuple[Tensor, Tensor],
+    targets: tuple[Tensor, Tensor],
+    *,
+    gather: Callable[[Tensor], Tensor],
+    offset: int,
+) -> Tensor:
+    """Return the loss of this process; the total loss is the mean over all processes that share batch statistics.
+
+    Args:
+        objective: The loss that the run's spec defines. If `scaled` is false, the result is (loss - 4) / (2
+            temperature). For beta = 1, this is the loss of SimCLR's released code, which is twice the mean of NT-Xent
+            over 2B views.
+        predictions: Predictions of both views or, without a predictor, their online projections.
+        targets: Target projections of both views.
+        gather: A function that concatenates a tensor over the processes that share batch statistics, and passes
+            gradients back.
+        offset: Position of this process's images in the result of `gather`.
+
+    """
+    p1, p2 = predictions
+    if objective.tangential:
+        p1, p2 = tangential(p1), tangential(p2)
+    if objective.name == "align":
+        assert objective.cross_model is not None, "align has a weight of the cross-model loss"
+        return align_loss(p1, p2, *targets, cross_model=objective.cross_model)
+    if objective.normalization != "l2":
+        return distance_loss(p1, p2, *targets, normalization=objective.normalization, gather=gather)
+    beta, temperature = objective.beta, objective.temperature
+    loss = bootstrap_loss(p1, p2, *targets, beta=beta, temperature=temperature, gather=gather, offset=offset)
+    if objective.scaled or temperature is None:
+        return loss
+    return (loss - 4) / (2 * temperature)
+
+
+def align_loss(p1: Tensor, p2: Tensor, z1: Tensor, z2: Tensor, *, cross_model: float) -> Tensor:
+    """Return E|p1 - p2|^2 + cross_model (E|p1 - z1|^2 + E|p2 - z2|^2) / 2, where all vectors have length 1.
+
+    The formula combines Definitions 4.1 to 4.3 of the RAFT paper. p1 and p2 are the predictions for the two views or,
+    without a predictor, the online projections; z1 and z2 are the target projections. Each prediction is compared with
+    the target projection of the same view. `cross_model` is -1 for RAFT, and +1 for BYOL', a variant of BYOL in the
+    RAFT paper.
+    """
+    return regression_loss(p1, p2) + cross_model / 2 * (regression_loss(p1, z1) + regression_loss(p2, z2))
+
+
+def distance_loss(
+    p1: Tensor,
+    p2: Tensor,
+    z1: Tensor,
+    z2: Tensor,
+    *,
+    normalization: Literal["layer", "batch", "none"],
+    gather: Callable[[Tensor], Tensor],
+) -> Tensor:
+    """Return 1/B sum_i |n(p_i) - n(z'_i)|^2, summed over both directions; `normalization` determines n.
+
+    If `normalization` is `none`, n(x) = x. For `layer` and `batch`, n is layer norm or batch norm without parameters,
+    divided by sqrt(d), where d is the number of features. With `layer`, every vector then has the length 1. With
+    `batch`, the root mean square of all lengths in the batch is 1.
+
+    Batch statistics are computed separately for each tensor. For this, `gather` concatenates a tensor over all
+    processes that share batch statistics, and passes gradients back. The total loss is the mean of the losses of all
+    processes.
+    """
+
+    def n(x: Tensor) -> Tensor:
+        if normalization == "none":
+            return x
+        width = x.shape[1]
+        if normalization == "layer":
+            return F.layer_norm(x, (width,), eps=EPSILON) / width**0.5
+        variance, mean = torch.var_mean(gather(x), 0, correction=0)
+        return (x - mean) * torch.rsqrt(width * (variance + EPSILON))
+
+    return _squared(n(p1), n(z2)) + _squared(n(p2), n(z1))
+
+
+def _squared(p: Tensor, z: Tensor) -> Tensor:
+    return (p - z).square().sum(1).mean()
+
+
+@torch.no_grad()
+def optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
+    """Return the smallest matrix Q that minimises |Z Q - Z'|, where Z is `z` and Z' is `target`.
+
+    If Z^T Z is invertible, Q is (Z^T Z)^-1 Z^T Z'. Q is computed in float64 from the singular values of Z, because
+    computing Z^T Z would lose precision.
+    """
+    # set NaN and infinity to 0, because torch.linalg.pinv rejects them; the prediction Z Q will still contain them
+    finite = z.double().nan_to_num(0, 0, 0)
+    return (torch.linalg.pinv(finite, rtol=CUTOFF) @ target.double()).to(z.dtype)
+
+
+def least_squares_prediction(z: Tensor, target: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
+    """Return Z Q, the best linear prediction of one view's target projections from the other view's online projections.
+
+    The matrix Q is fitted to the projections of all processes, which `gather` concatenates, and is treated as a
+    constant in the gradient.
+    """
+    return z @ optimal_predictor(gather(z.detach()), gather(target.detach()))

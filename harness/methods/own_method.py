@@ -1,0 +1,62 @@
+"""Execute the loss function in the Python file of a user's own method."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from harness.config.method_file import check_packages, read_copy
+from harness.core.errors import ConfigError, first_line
+from harness.specs.pretraining import Objective
+
+
+class OwnMethod:
+    """The loss of a user's own method; `path` is the copy of the method's file in the folder of the run."""
+
+    def __init__(self, objective: Objective, path: Path) -> None:
+        assert objective.method is not None, "built-in losses have no file"
+        self._path, self._settings = path, objective.settings
+        self._with_targets = objective.predictor or objective.target != "online"
+        source = read_copy(path, objective.method.sha256)
+        check_packages(source, path)
+        defined: dict[str, Any] = {"__name__": objective.method.name}
+        with self._own_errors():
+            exec(compile(source, str(path), "exec"), defined)  # noqa: S102  # the user wants to execute this file
+        self._loss = defined[objective.method.name]
+
+    def __call__(
+        self, predictions: tuple[Tensor, Tensor], targets: tuple[Tensor, Tensor], gather: Callable[[Tensor], Tensor]
+    ) -> Tensor:
+        """Return the loss of all images that share batch statistics, which is the same in all of their processes.
+
+        In the backward pass, `gather` adds up the gradients of all processes, and the training then averages the
+        gradients of the parameters. The result is the gradient of this loss, whatever the number of processes.
+        """
+        given = [gather(view) for view in (*predictions, *(targets if self._with_targets else ()))]
+        with self._own_errors():
+            loss = self._loss(*given, **self._settings)
+        if not (isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == given[0].device and loss.requires_grad):
+            found = type(loss).__name__
+            if isinstance(loss, Tensor):
+                gradient = "a" if loss.requires_grad else "no"
+                found = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
+            raise ConfigError(f"{self._path}: must return a scalar on {given[0].device} with a gradient, not {found}")
+        return loss
+
+    @contextmanager
+    def _own_errors(self) -> Iterator[None]:
+        """Name only the lines of the method's file when an error is raised there, and not those of torch."""
+        try:
+            yield
+        except torch.OutOfMemoryError:  # the training explains this error
+            raise
+        except Exception as error:
+            frames = [one for one in traceback.extract_tb(error.__traceback__) if one.filename == str(self._path)]
+            lines = ", ".join(f"line {frame.lineno} ({frame.line})" for frame in frames)
+            raise ConfigError(f"{self._path}: {lines}: {type(error).__name__}: {first_line(error)}") from error

@@ -1,1 +1,0 @@
-"""Loss functions. The docstring of each loss function gives its formula."""

@@ -1,0 +1,194 @@
+"""Plan the runs of a set of tables: list every run once, with its state and cost."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Literal
+
+from harness.config.members import Expansion
+from harness.planning.cost_model import Cost, Scale, cost, costs
+from harness.specs.base import Run, Spec, Subject, subject_of
+from harness.specs.datasets import DATASETS
+from harness.tracking.attempt import seems_free
+from harness.tracking.code_digest import by_other_code
+from harness.tracking.record import FINISHED, Record, RecordError, Runs
+from harness.tracking.store import NAME
+
+Status = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
+
+
+@dataclass(frozen=True)
+class Planned:
+    """A run in a plan.
+
+    cells: names of all table cells that need the run, such as `table5b:byol`.
+    other_code: True for a finished run if the code that computed any part of it has changed since.
+    """
+
+    key: str
+    spec: Run
+    status: Status
+    cells: tuple[str, ...]
+    seed: int
+    cost: Cost
+    other_code: bool = False
+
+    @property
+    def kind(self) -> str:
+        return self.spec.kind
+
+    @property
+    def dataset(self) -> str:
+        """Return the name of the dataset on which the run works."""
+        return self.spec.data.dataset
+
+    @property
+    def images_s(self) -> float:
+        """Return how many images per second the run processes on one device in training."""
+        return self.spec.updates * self.spec.update_batch / (self.cost.device_hours * 3600)
+
+    @property
+    def finished(self) -> bool:
+        return self.status in FINISHED
+
+    @property
+    def tables(self) -> set[str]:
+        return {name.partition(":")[0].removeprefix("table") for name in self.cells}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Stored:
+    """The disk space and CPU cores that a stored version of a dataset, such as `imagenet-500px`, needs.
+
+    cores_a_gpu: the number of CPU cores that decode images as fast as one GPU needs them for training.
+    """
+
+    dataset: str
+    disk_bytes: int
+    cores_a_gpu: float
+
+
+@dataclass(frozen=True)
+class Plan:
+    """All runs that the tables need, each after the runs on which it depends, and all encoders that are evaluated."""
+
+    profile: str
+    runs: tuple[Planned, ...]
+    subjects: dict[str, Subject]
+    runs_before_sharing: int  # the number of runs if no two table cells shared a run
+    scale: Scale
+
+    @property
+    def missing(self) -> tuple[Planned, ...]:
+        """Return the runs that a sweep has to execute.
+
+        A run whose record is unreadable is left out, because the user has to look at the record first.
+        """
+        return tuple(run for run in self.runs if not run.finished and run.status != "unreadable")
+
+    @property
+    def shared(self) -> int:
+        """Return how many runs are avoided because several table cells need the same run."""
+        return self.runs_before_sharing - len(self.runs)
+
+    @cached_property
+    def specs(self) -> dict[str, Spec]:
+        """Return the specs of all runs and of the encoders that they evaluate, by key."""
+        return {**self.subjects, **{run.key: run.spec for run in self.runs}}
+
+    def stored(self) -> list[Stored]:
+        """Return the disk space and CPU cores for each way of storing the photographs of unfinished pretrainings.
+
+        Return an empty list if no unfinished pretraining uses photographs.
+        """
+        known = costs().photographs
+        taken = [run.images_s for run in self.missing if run.spec.pretrains and run.dataset in known]
+        return [
+            Stored(
+                dataset=name,
+                disk_bytes=each.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
+                cores_a_gpu=max(taken) / each.images_s_a_core,
+            )
+            for name, each in known.items()
+            if taken
+        ]
+
+    def without(self, datasets: Collection[str]) -> Plan:
+        """Return the plan without the unfinished runs that use these datasets."""
+        lost = {run.key for run in self.missing if run.dataset in datasets}
+        runs = tuple(run for run in self.runs if run.key not in lost)
+        return replace(self, runs=runs, runs_before_sharing=self.runs_before_sharing - len(lost))
+
+    def keys(self) -> set[str]:
+        """Return the keys of all runs and of the encoders that they evaluate."""
+        return set(self.specs)
+
+    def labels(self) -> dict[str, dict[str, str]]:
+        """Return the MLflow tags by which a user can find each run, such as `table.5b` = `byol`, and the run's name.
+
+        The name consists of the first cell that needs the run, the seed and the kind: `table5b/byol/seed0/pretrain`.
+        """
+        labels: dict[str, dict[str, str]] = {}
+        for run in self.runs:
+            named = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
+            known = labels[run.key] = {"harness.profile": self.profile, NAME: named}
+            for name in run.cells:
+                table, cell = name.split(":")
+                tag = f"table.{table.removeprefix('table')}"
+                known[tag] = f"{known[tag]},{cell}" if tag in known else cell
+        return labels
+
+
+def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: Scale) -> Plan:
+    """Combine the runs of several tables, and find the state and cost of each run."""
+    specs: dict[str, Run] = {}
+    subjects: dict[str, Subject] = {}
+    cells: dict[str, list[str]] = {}
+    runs_before_sharing = 0
+    for expansion in expansions:
+        specs.update(expansion.runs())
+        subjects.update(expansion.subjects())
+        for member in expansion.members:
+            for key in member.keys:
+                names = cells.setdefault(key, [])
+                name = f"{expansion.name}:{member.cell}"
+                names += [] if name in names else [name]
+                runs_before_sharing += key in specs
+    seeds = {key: m.seed for e in expansions for m in e.members for key in reversed(m.keys)}
+    ordered = sorted(specs.items(), key=lambda item: not item[1].pretrains)
+    known = {**subjects, **specs}
+    planned = []
+    for key, spec in ordered:
+        now, record = _standing(runs, key, spec, seems_free)
+        other_code = record is not None and by_other_code(record)
+        planned.append(Planned(key, spec, now, tuple(cells[key]), seeds[key], cost(spec, known, scale), other_code))
+    profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
+    return Plan(profile, tuple(planned), subjects, runs_before_sharing, scale)
+
+
+def status(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool] = seems_free) -> Status:
+    """Return the state of a run; `free(folder)` returns whether no process works on the run in `folder`.
+
+    A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
+    process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
+    count as diverged too, because there is no encoder to evaluate.
+    """
+    return _standing(runs, key, spec, free)[0]
+
+
+def _standing(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool]) -> tuple[Status, Record | None]:
+    """Return the state of a run, and the record from which it was read."""
+    try:
+        record = runs.read(key)
+        subject = subject_of(spec)
+        measured = runs.read(subject) if subject is not None and record is None else None
+    except RecordError:
+        return "unreadable", None
+    if record is None:
+        return "diverged" if measured is not None and measured.state == "diverged" else "missing", None
+    if record.state == "running":
+        return "interrupted" if free(runs.folder(key)) else "running", record
+    return "missing" if record.state == "retired" else record.state, record

@@ -1,0 +1,297 @@
+"""Show progress on a terminal as a table of runs or a progress bar, and elsewhere as single lines of text."""
+
+from __future__ import annotations
+
+import heapq
+import threading
+import time
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from rich.console import Console, Group, RenderableType
+from rich.live import Live
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
+from rich.table import Table
+from rich.text import Text
+
+from harness.execution.run_observer import RunProgress, read_progress
+from harness.planning.plan import Plan, Planned, status
+from harness.tracking.record import FINISHED, Runs
+
+POLL_SECONDS = 1.0
+PLAIN_SECONDS = 20.0
+# A run is reported if it makes no update for the usual time of STUCK_UPDATES updates, and for at least STUCK_SECONDS,
+# because compiling or scoring a network can take several minutes.
+STUCK_UPDATES, STUCK_SECONDS = 100, 900.0
+# number of runs whose state is read from shared storage at each refresh; each run takes about eight file operations
+READ_AT_ONCE = 8
+
+
+@dataclass(frozen=True)
+class Line:
+    """The state of one run, as `harness run` and `harness status` show it."""
+
+    run: Planned
+    status: str
+    seen: RunProgress | None
+
+    @property
+    def share(self) -> float:
+        if self.status in FINISHED:
+            return 1.0
+        if self.status == "missing":  # a retired run starts again, so its old progress does not count
+            return 0.0
+        return self.seen.done / self.seen.total if self.seen and self.seen.total else 0.0
+
+    @property
+    def eta_s(self) -> float | None:
+        if self.seen is None or self.seen.updates_per_s <= 0:
+            return None
+        return (self.seen.total - self.seen.done) / self.seen.updates_per_s
+
+
+def patience_s(seen: RunProgress) -> float:
+    """Return for how many seconds a run may make no update before it is reported."""
+    return max(STUCK_SECONDS, STUCK_UPDATES / seen.updates_per_s)
+
+
+def lines(plan: Plan, runs: Runs) -> list[Line]:
+    """Return the current state of every run in the plan.
+
+    The state is read from disk, so it does not matter which process executes the run.
+    """
+    return [_line(run, runs) for run in plan.runs]
+
+
+def _line(run: Planned, runs: Runs) -> Line:
+    return Line(run, status(runs, run.key, run.spec), read_progress(runs.folder(run.key)))
+
+
+def title(run: Planned) -> str:
+    """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
+    more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
+    return f"{run.kind} {run.cells[0]}{more} seed {run.seed}"
+
+
+def duration(seconds: float | None) -> str:
+    if seconds is None:
+        return "unknown"
+    minutes, rest = divmod(round(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02d}:{rest:02d}" if hours else f"{minutes}:{rest:02d}"
+
+
+def render(board: list[Line], elapsed_s: float, left_s: float | None) -> RenderableType:
+    table = Table(box=None, pad_edge=False)
+    for name in ("run", "progress", "updates/s", "ETA"):
+        table.add_column(name, justify="left" if name == "run" else "right")
+    for line in board:
+        if line.status == "running":
+            speed = f"{line.seen.updates_per_s:.1f}" if line.seen else "-"
+            table.add_row(title(line.run), f"{line.share:.0%}", speed, duration(line.eta_s))
+    return Group(table, Text(progress(board, elapsed_s, left_s)))
+
+
+def summary(board: list[Line]) -> str:
+    """Return a text that says how many runs have finished and how many have failed."""
+    done = sum(line.status in FINISHED for line in board)
+    failed = sum(line.status == "failed" for line in board)
+    bad = f", {failed} failed" if failed else ""
+    return f"{done} of {len(board)} runs finished{bad}"
+
+
+def progress(board: list[Line], elapsed_s: float, left_s: float | None) -> str:
+    """Return the same text as `summary`, followed by the elapsed and the remaining time."""
+    return f"{summary(board)}; elapsed {duration(elapsed_s)}, ETA {duration(left_s)}"
+
+
+class Board:
+    """The last known state of every run in a plan.
+
+    Storage that many machines share cannot answer thousands of requests a second. Each call of `look` therefore reads
+    only READ_AT_ONCE runs again: first those that have not been read for the longest time. Runs that are being executed
+    are read before all others, and finished runs are not read again.
+    """
+
+    def __init__(self, plan: Plan, runs: Runs, begun: Container[str] = (), dropped: Container[str] = ()) -> None:
+        """Read all runs once.
+
+        `begun` contains the keys of the runs that this sweep has begun so far, and `dropped` those that it has dropped.
+        """
+        self._runs, self._begun, self._dropped = runs, begun, dropped
+        self._lines = {line.run.key: line for line in lines(plan, runs)}
+        self._read = dict.fromkeys(self._lines, 0)  # for each run, the number of the last call of `look` that read it
+        self._looks = 0
+        self._queued: set[str] = set()  # the runs in `begun` that `look` has noticed
+        self._moved: dict[str, tuple[int, float]] = {}  # for each run: its number of updates, and when it last changed
+        self._reported: set[str] = set()
+
+    def lines(self) -> list[Line]:
+        return [line for key, line in self._lines.items() if key not in self._dropped]
+
+    def look(self, everything: bool = False) -> list[Line]:
+        """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
+        self._looks += 1
+        unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED]
+        for key in unfinished:
+            # a run that has just begun waits for its turn; otherwise, new short runs would take all turns
+            if key in self._begun and key not in self._queued:
+                self._queued.add(key)
+                self._read[key] = self._looks - 1
+        for key in unfinished if everything else heapq.nsmallest(READ_AT_ONCE, unfinished, self._turn):
+            self._read[key] = self._looks
+            line = self._lines[key] = _line(self._lines[key].run, self._runs)
+            done = line.seen.done if line.seen else 0
+            if line.status != "running" or self._moved.get(key, (-1, 0.0))[0] != done:
+                self._moved[key] = done, time.monotonic()
+        return self.lines()
+
+    def stuck(self) -> Iterator[str]:
+        """Report each run that makes no more updates, for example because its node is frozen, but only once."""
+        for key, (done, since) in self._moved.items():
+            line, still_s = self._lines[key], time.monotonic() - since
+            if line.status != "running" or key in self._reported or line.seen is None or line.seen.updates_per_s <= 0:
+                continue
+            if done < line.seen.total and still_s > patience_s(line.seen):
+                self._reported.add(key)
+                usual = f"{1 / line.seen.updates_per_s:.2g} s"
+                problem = f"no update for {duration(still_s)}, although an update usually takes {usual}"
+                yield f"{title(line.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
+
+    def _turn(self, key: str) -> tuple[bool, int]:
+        # every tenth call of `look` first reads the runs that were not being executed so far, because other sweeps may
+        # have begun them
+        executed = self._lines[key].status == "running" or key in self._begun
+        return executed == (self._looks % 10 == 0), self._read[key]
+
+
+class LiveView:
+    """Shows the progress of a plan's runs from a background thread; `rungs` return further lines about searches."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        runs: Runs,
+        say: Callable[[str], None],
+        begun: Container[str] = (),
+        dropped: Container[str] = (),
+        rungs: Sequence[Callable[[], list[str]]] = (),
+        console: Console | None = None,
+    ) -> None:
+        self._board, self._say, self._rungs = Board(plan, runs, begun, dropped), say, rungs
+        self._console = console or Console()
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._watch, name="board", daemon=True)
+        self._started = time.monotonic()
+        self._work_before = self._work(self._board.lines())
+
+    def __enter__(self) -> LiveView:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._stop.set()
+        self._thread.join()
+
+    def _work(self, board: list[Line]) -> float:
+        """Return the completed work in device-hours, which shows progress better than the number of runs."""
+        return sum(line.share * line.run.cost.device_hours for line in board)
+
+    def _left_s(self, board: list[Line], elapsed_s: float) -> float | None:
+        done = self._work(board) - self._work_before
+        rest = sum(line.run.cost.device_hours for line in board) - self._work(board)
+        return rest / done * elapsed_s if done > 0 else None
+
+    def _watch(self) -> None:
+        if self._console.is_terminal:
+            self._live()
+        else:
+            self._plain()
+
+    def _live(self) -> None:
+        with Live(console=self._console, refresh_per_second=2, transient=True) as live:
+            while not self._stop.wait(POLL_SECONDS):
+                # shared storage fails now and then; the next update of the view will show everything
+                with suppress(OSError):
+                    board, elapsed = self._board.look(), time.monotonic() - self._started
+                    shown = render(board, elapsed, self._left_s(board, elapsed))
+                    live.update(Group(shown, *map(Text, self._rung_lines())))
+                    self._report_stuck()
+
+    def _rung_lines(self) -> list[str]:
+        return [line for lines_of in self._rungs for line in lines_of()]
+
+    def _report_stuck(self) -> None:
+        for problem in self._board.stuck():
+            self._say(problem)
+
+    def _plain(self) -> None:
+        """Print a line whenever a run ends, and a summary every PLAIN_SECONDS.
+
+        After the sweep, read all runs once more, so that the runs that ended last are printed too.
+        """
+        already_shown = {line.run.key for line in self._board.lines() if line.status in FINISHED}
+        spoken, over = time.monotonic(), False
+        while not over:
+            over = self._stop.wait(POLL_SECONDS)
+            try:
+                board = self._board.look(everything=over)
+            except OSError:
+                continue
+            elapsed = time.monotonic() - self._started
+            self._report_stuck()
+            for line in board:
+                if line.status in FINISHED and line.run.key not in already_shown:
+                    already_shown.add(line.run.key)
+                    spent = f" in {duration(line.seen.spent_s)}" if line.seen else ""
+                    self._say(f"{line.status}: {title(line.run)}{spent}")
+            if not over and time.monotonic() - spoken >= PLAIN_SECONDS:
+                spoken = time.monotonic()
+                self._say("; ".join((progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines())))
+
+
+PAUSE = 0.1  # the progress bar is redrawn at most once in this many seconds
+
+
+class ProgressBar:
+    """A progress bar that counts images.
+
+    Inside a `with` block, call the progress bar with the number of finished images and the total number of images.
+    """
+
+    def __init__(self, title: str, say: Callable[[str], None], console: Console | None = None) -> None:
+        self._title, self._say = title, say
+        self._console = console or Console()
+        self._started = self._spoken = time.monotonic()
+        speed = TextColumn("{task.fields[speed]:.0f} images/s")
+        columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), speed, TimeRemainingColumn())
+        self._live = Progress(*columns, console=self._console, transient=True)
+        self._task: TaskID | None = None
+
+    def __enter__(self) -> ProgressBar:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        if self._task is not None:
+            self._live.stop()
+
+    def __call__(self, done: int, total: int) -> None:
+        if done == 1:
+            self._started = time.monotonic()
+        now = time.monotonic()
+        if now - self._spoken < (PAUSE if self._console.is_terminal else PLAIN_SECONDS) and done != total:
+            return
+        self._spoken = now
+        speed = done / max(now - self._started, 1e-9)
+        if self._console.is_terminal:
+            self._draw(done, total, speed)
+        elif done != total:
+            left = duration((total - done) / speed)
+            self._say(f"{self._title}: {done} of {total} images, {speed:.0f} images/s, ETA {left}")
+
+    def _draw(self, done: int, total: int, speed: float) -> None:
+        if self._task is None:
+            self._live.start()
+            self._task = self._live.add_task(self._title, speed=speed)
+        self._live.update(self._task, completed=done, total=total, speed=speed)

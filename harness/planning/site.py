@@ -1,0 +1,165 @@
+"""Read the settings of a site: where files are kept, and which resources runs may use; see docs/sites.md."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import harness
+from harness.config.site_settings import Setting, data_folder, experiments_folder, home_folder, settings
+from harness.core.errors import ConfigError
+from harness.execution.context import online_classifier, online_knn
+from harness.tracking.record import REHEARSAL, Runs
+
+SMALLEST_PART = 0.01  # the smallest fraction of a GPU that a run may use
+
+
+@dataclass(frozen=True, kw_only=True)
+class Site:
+    """The settings of this site, with default values for those that were not set.
+
+    home: the folder that contains the runs and the local MLflow database.
+    data: the folder that contains the prepared datasets.
+    workers: the number of processes that share a pretraining; None to choose it by the run's memory and the cluster's
+        GPUs.
+    threads: the number of CPU threads of each worker; None to choose it by the number of cores for each GPU.
+    gpu_share: the fraction of a GPU for each run with one worker; None to choose it by the size of the run.
+    online_classifier: whether to train a linear classifier during every pretraining and report its accuracy.
+    online_knn: whether to report the accuracy of nearest neighbours ten times during every pretraining.
+    scratch: the folder on each node's own disk to which datasets are copied; an empty text if none is set.
+    experiments: the folder that contains the user's own experiments, which `harness sweep` has written.
+    """
+
+    home: Path
+    data: Path
+    tracking_uri: str
+    ray_address: str | None = None
+    workers: int | None = None
+    threads: int | None = None
+    gpu_share: float | None = None
+    online_classifier: bool = False
+    online_knn: bool = False
+    scratch: str = ""
+    experiments: Path = field(default_factory=experiments_folder)
+
+    @property
+    def runs(self) -> Runs:
+        return Runs(self.home / "runs")
+
+    @property
+    def rehearsal(self) -> Site:
+        """Return the settings for rehearsals: the same cluster and data, but another HARNESS_HOME."""
+        home = self.home / REHEARSAL
+        return replace(self, home=home, tracking_uri=_own_store(home))
+
+    @property
+    def ray(self) -> Path:
+        """Return the folder for Ray's files during a sweep, which must be on storage that every node can read."""
+        return self.home / "ray"
+
+
+def read_site() -> Site:
+    """Read each setting from the environment, from the file of the site, or else from the defaults."""
+    values = settings()
+    home = home_folder()
+    return Site(
+        home=home,
+        data=data_folder(),
+        tracking_uri=_text(values.get("tracking_uri")) or _own_store(home),
+        ray_address=_text(values.get("ray_address")),
+        workers=_whole(values.get("workers")),
+        threads=_whole(values.get("threads")),
+        gpu_share=_part(values.get("gpu_share")),
+        online_classifier=online_classifier(),
+        online_knn=online_knn(),
+        scratch=_on_every_node(values.get("scratch")),
+    )
+
+
+def check_writable(site: Site) -> None:
+    """Raise ConfigError if results cannot be written, so that the user learns this before hours of training."""
+    for name, folder in (("HARNESS_HOME=", site.home), ("HARNESS_DATA=", site.data)):
+        _check_folder(folder, name, "name another folder")
+
+
+def check_built(folder: Path) -> None:
+    """Raise ConfigError if tables cannot be written to this folder."""
+    _check_folder(folder, "", "make it writable, because tables are written there")
+
+
+def _check_folder(folder: Path, name: str, remedy: str) -> None:
+    probe = folder / f".probe.{os.getpid()}"
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        probe.touch()
+        probe.unlink()
+    except OSError as error:
+        raise ConfigError(f"{name}{folder} cannot be written ({error.strerror}); {remedy}") from None
+
+
+def _text(setting: Setting | None) -> str | None:
+    return setting.text if setting else None
+
+
+def _own_store(home: Path) -> str:
+    """Return the address of the local MLflow database."""
+    if "?" in str(home):
+        problem = "contains a question mark, which would end the address of MLflow's database"
+        raise ConfigError(f"{home} {problem}; name another folder with HARNESS_HOME")
+    return f"sqlite:///{home / 'mlflow.db'}"
+
+
+def _on_every_node(setting: Setting | None) -> str:
+    if setting and not Path(setting.text).is_absolute():
+        raise setting.error("must be the absolute path of a folder that exists on every node")
+    return setting.text if setting else ""
+
+
+def _whole(setting: Setting | None) -> int | None:
+    if setting is None:
+        return None
+    if not (setting.text.isascii() and setting.text.isdigit()) or int(setting.text) < 1:
+        raise setting.error("must be a whole number of at least 1")
+    return int(setting.text)
+
+
+def _part(setting: Setting | None) -> float | None:
+    if setting is None:
+        return None
+    try:
+        part = float(setting.text)
+    except ValueError:
+        part = 0.0
+    if not SMALLEST_PART <= part <= 1:
+        raise setting.error(f"must be a number from {SMALLEST_PART} to 1, such as 0.5 for two runs on each GPU")
+    return part
+
+
+def commit() -> str:
+    """Return the commit of the imported code; if files were changed since, "+changes" is added.
+
+    If the code neither is in a checkout nor was installed from one, return HARNESS_COMMIT, or "unknown" if it is not
+    set.
+    """
+    package = Path(harness.__file__).resolve().parent
+    installed_from = package / "commit.txt"  # written by setup.py
+    found = installed_from.read_text() if installed_from.exists() else _checked_out(package.parent)
+    return found or os.environ.get("HARNESS_COMMIT") or "unknown"  # container images contain no checkout
+
+
+def _checked_out(root: Path) -> str:
+    """Return the commit of the repository that contains this folder, or an empty text if there is none."""
+    checkout = next((one for one in (root, *root.parents) if (one / ".git").exists()), root)
+    # The checkout may belong to another user, as in a container. Git refuses to read another user's repository,
+    # except if --git-dir names the repository. Git before 2.38 ignores the option `-c safe.directory`.
+    git = ["git", f"--git-dir={checkout / '.git'}", f"--work-tree={checkout}"]
+    try:
+        head, changed = (
+            subprocess.run([*git, *words], cwd=root, capture_output=True, text=True, check=True).stdout.strip()
+            for words in (["rev-parse", "HEAD"], ["status", "--porcelain", "--untracked-files=no"])
+        )
+    except (subprocess.CalledProcessError, FileNotFoundError):
+        return ""
+    return head + ("+changes" if changed else "")

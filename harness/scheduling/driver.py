@@ -1,0 +1,251 @@
+"""Execute the missing runs of a plan with Ray Tune, which starts a trial for each attempt to execute a run."""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from harness.core.errors import ConfigError
+from harness.core.signals import KEPT, DriverShutdown
+from harness.execution.context import RunContext
+from harness.planning.machines import Gpus, gpus_of
+from harness.planning.plan import Plan, Planned, Status, status
+from harness.planning.progress import LiveView
+from harness.planning.site import Site, commit
+from harness.scheduling.ray_cluster import (
+    LOST_SECONDS,
+    HeadWatchdog,
+    anchor,
+    connected,
+    leaving,
+    living,
+    refuse,
+    refused,
+    versions,
+)
+from harness.specs.base import subject_of
+from harness.tracking.attempt import reclaim
+from harness.tracking.garbage_collection import delete_features
+from harness.tracking.lease import Heartbeat, write_lease
+from harness.tracking.record import Runs, write_spec
+
+if TYPE_CHECKING:  # importing these modules takes seconds, because they import the rest of Ray
+    from ray.tune import Callback
+
+    from harness.scheduling.capacity import Rehearsed
+    from harness.scheduling.scheduler import Scheduler
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """The runs that a sweep could not finish, and how many seconds it took to start Ray and to execute the runs."""
+
+    failed: tuple[Planned, ...]
+    skipped: tuple[Planned, ...]
+    reasons: dict[str, str]  # the reason of the last failure for each run that is not tried again, by its key
+    start_s: float
+    sweep_s: float
+    gpus: Gpus
+
+
+# seconds that a rehearsal waits for a process that does not answer; sweeps wait longer, because their runs are longer
+REHEARSED_SILENCE_S = 300.0
+# how many trials Tune may start at the same time; usually there are fewer, because the scheduler only suggests as many
+# runs as there is room for
+PENDING_TRIALS = 1000
+WRITERS = 16  # how many specs are written at the same time
+
+
+def sweep(
+    plan: Plan,
+    site: Site,
+    say: Callable[[str], None],
+    rehearsed: Rehearsed | None = None,
+    begun: set[str] | None = None,
+) -> Outcome:
+    """Execute every missing run of the plan to its end; if this process dies, the progress of the runs is kept.
+
+    With `rehearsed`, the plan contains short versions of the full runs, and each short run uses as many GPUs as its
+    full run will use. The key of each run is added to `begun` when the run begins.
+
+    Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the sweep to end.
+    """
+    started = time.monotonic()
+    check_imported(plan, site.runs)
+    with DriverShutdown() as shutdown, connected(site.ray_address) as nodes:
+        # These imports load the rest of Ray, which takes seconds, so they are postponed until Ray is needed.
+        from harness.scheduling.capacity import check_fits, choices, demands  # noqa: PLC0415
+        from harness.scheduling.early_stopping import searches_of  # noqa: PLC0415
+        from harness.scheduling.retries import AbandonedPlaces, Attempts, HangingRuns, Noting  # noqa: PLC0415
+        from harness.scheduling.scheduler import Scheduler  # noqa: PLC0415
+
+        gpus = gpus_of(nodes)
+        demand_of = rehearsed.demands(site, gpus) if rehearsed else demands(plan, site, gpus)
+        check_fits(nodes, demand_of.values())
+        if wide := choices(demand_of.values()):
+            say(wide)
+        _write_specs(plan, site.runs)
+        attempts = Attempts(site.runs, rehearsed is not None, say)
+        sweep_started = time.monotonic()
+        site.ray.mkdir(parents=True, exist_ok=True)
+        with ExitStack() as held:
+            scratch = held.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray))
+            stop = Path(scratch) / "stop"
+            scheduler = Scheduler(
+                plan.missing,
+                _finished(plan),
+                partial(_status_of, site.runs),
+                demand_of,
+                partial(staying, stop),
+                attempts,
+                say,
+                partial(delete_features, site.runs, Path(scratch)),
+            )
+            scheduler.begun = set() if begun is None else begun
+            scheduler.searches = searches = searches_of(plan, site.runs, say) if rehearsed is None else []
+            write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
+            held.callback(Heartbeat(Path(scratch)).stop)
+            rungs = [search.lines for search in searches]
+            held.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, rungs))
+            held.enter_context(HeadWatchdog(anchor(), partial(_headless, held)))
+            shutdown.let_runs_finish(stop, scheduler.close, say)
+            context = replace(_context(site), stop=str(stop), rehearsal=rehearsed is not None)
+            if searches:  # their trainings are compared by this accuracy
+                context = replace(context, online_knn=True)
+            if rehearsed:
+                context = replace(context, silent_rank_s=REHEARSED_SILENCE_S, checkpoint_seconds=0.0)
+            noting = Noting(attempts, scheduler.trial_started, partial(refuse, stop))
+            # Only Ray Train abandons places, and looking for them reads the reservations of all runs so far.
+            releasing = [AbandonedPlaces()] if any(demand.workers > 1 for demand in demand_of.values()) else []
+            _tune(scheduler, [noting, HangingRuns(site.runs, say), *releasing], context, scratch)
+        ended = time.monotonic()
+        shutdown.check()
+    if not scheduler.complete:
+        raise KeyboardInterrupt  # Tune returns without an error when it is interrupted
+    reasons = {run.key: attempts.failure_reason(run.key) for run in scheduler.failed if attempts.spent(run.key)}
+    return Outcome(
+        tuple(scheduler.failed),
+        tuple(scheduler.skipped),
+        reasons,
+        sweep_started - started,
+        ended - sweep_started,
+        gpus,
+    )
+
+
+def _write_specs(plan: Plan, runs: Runs) -> None:
+    """Write the specs of all runs, several at a time, because each of thousands of files waits for the disk."""
+    # skip runs with an unreadable record, because their folders may belong to another user
+    unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
+    specs = [spec for key, spec in plan.specs.items() if key not in unreadable]
+    with ThreadPoolExecutor(WRITERS, thread_name_prefix="specs") as pool:
+        list(pool.map(partial(write_spec, runs), specs))
+
+
+def _tune(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, scratch: str) -> None:
+    """Let Tune start a trial for each run that the scheduler suggests, until there are no more runs.
+
+    A run with one worker is executed in the process of an earlier run with the same resources if such a process is
+    idle. Tune keeps at most one idle process while no run waits, and ends it as soon as a run needs other resources.
+    """
+    from ray import tune  # noqa: PLC0415  # Ray has started by now
+
+    from harness.scheduling.scheduler import SuggestedOrder, reserved  # noqa: PLC0415  # Ray has started by now
+
+    # By default, Tune starts one trial after the other, which takes half an hour for hundreds of GPUs.
+    os.environ.setdefault("TUNE_MAX_PENDING_TRIALS_PG", str(PENDING_TRIALS))
+    tune.Tuner(
+        tune.with_resources(partial(_trial, context=context, scratch=scratch), partial(reserved, stop=context.stop)),
+        tune_config=tune.TuneConfig(
+            scheduler=SuggestedOrder(),
+            search_alg=scheduler,  # the scheduler checks which runs fit on the nodes, so Tune needs no other limit
+            num_samples=-1,  # the scheduler says when there are no more runs
+            reuse_actors=True,
+        ),
+        run_config=tune.RunConfig(
+            name="sweep",
+            # a temporary folder is enough, because the folders of the runs contain everything that must be kept
+            storage_path=scratch,
+            verbose=0,
+            # the scheduler decides about retries, because Tune would count a lost node as an error of the run
+            failure_config=tune.FailureConfig(max_failures=0),
+            callbacks=callbacks,
+        ),
+    ).fit()
+
+
+def _trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
+    """Execute a trial. Only processes that execute trials import torch, so that the sweep starts seconds sooner."""
+    from harness.scheduling.trial import trial  # noqa: PLC0415  # imports torch
+
+    trial(config, context, scratch)
+
+
+def _headless(held: ExitStack) -> None:
+    """End this process when the head of Ray is lost, because calls to Ray in the main thread would never return."""
+    with suppress(OSError):  # Ray Tune may still write to the temporary folder while it is being removed
+        held.close()
+    gone = f"Ray's head, or the raylet of this machine, has not answered for {LOST_SECONDS:g} s"
+    print(f"harness: {gone}, so this sweep ends; {KEPT}", file=sys.stderr, flush=True)
+    os._exit(1)
+
+
+def _context(site: Site) -> RunContext:
+    return RunContext(
+        runs=str(site.runs.path),
+        data=str(site.data),
+        commit=commit(),
+        online_classifier=site.online_classifier,
+        online_knn=site.online_knn,
+        scratch=site.scratch,
+        versions=versions(),
+    )
+
+
+def staying(stop: Path) -> dict[str, dict[str, float]]:
+    """Return the resources of each node that is alive and stays; ask the runs on all other living nodes to stop.
+
+    Runs that are asked to stop save their progress, and continue on another node.
+    """
+    gone = leaving()
+    for node in gone:
+        with suppress(OSError):  # shared storage fails now and then, and this function is called again after seconds
+            Path(f"{stop}-{node}").touch()
+    gone |= refused(stop)
+    return {node: resources for node, resources in living().items() if node not in gone}
+
+
+def _status_of(runs: Runs, run: Planned) -> Status:
+    """Return the state of a run on disk; if storage does not answer, return `running`, so that it is checked again."""
+    try:
+        return status(runs, run.key, run.spec, reclaim)
+    except OSError:
+        return "running"
+
+
+def _finished(plan: Plan) -> set[str]:
+    """Return the keys of finished runs, diverged candidates, and encoders that need no pretraining.
+
+    A run can start as soon as the returned keys contain all runs and encoders on which it depends.
+    """
+    done = {run.key for run in plan.runs if run.status == "done" or (run.finished and run.spec.compared)}
+    return done | {key for key, subject in plan.subjects.items() if subject.kind != "pretrain"}
+
+
+def check_imported(plan: Plan, runs: Runs) -> None:
+    """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
+    for run in plan.missing:
+        key = subject_of(run.spec) or ""
+        imported = key in plan.subjects and plan.subjects[key].imported
+        if imported and not (runs.folder(key) / "encoder.safetensors").exists():
+            remedy = "import its file again with `harness import`, under the name that the table uses"
+            raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")

@@ -1,0 +1,189 @@
+"""Stop the trainings of a search that are worse than others after the same part of their updates.
+
+The parts after which trainings are compared are called rungs. At each rung, a training saves a checkpoint and frees its
+resources. A scheduler of Ray Tune then judges the trainings in the order of their trial numbers, and not in the order
+in which they arrive. Its decisions therefore depend neither on the speed of the machines nor on interruptions.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
+
+from harness.config.expand import expand
+from harness.config.search_space import Search
+from harness.config.sweeps import (
+    declaration,
+    elapsed_file,
+    elapsed_hours,
+    read_sweep,
+    stopped_early,
+    stopped_file,
+    sweep_names,
+)
+from harness.core.file_io import write_json
+from harness.planning.plan import Plan, Planned
+from harness.planning.progress import title
+from harness.scheduling.search_algorithms import measured
+from harness.tracking.record import STOPPED_EARLY, RecordError, Runs
+
+# For each scheduler, the parts of a training after which it is compared; trainings measure their accuracy after every
+# tenth. In the first tenth, during the warm-up, the best learning rates are not the best yet.
+RUNGS = {"asha": (0.2, 0.6), "median": (0.2, 0.4, 0.6, 0.8), "none": ()}
+REDUCTION = 4  # with ASHA, the best of this many trainings continues at each rung, as by default in Ray Tune
+SAVE_SECONDS = 10.0  # how often the elapsed time of a search is saved
+
+
+@dataclass(eq=False)
+class _Training:
+    """A training of a search; the schedulers of Ray Tune know it by `trial_id`, which is its run key.
+
+    run: the training in the plan, as long as this sweep has to work on it.
+    reached: for each rung that the training has reached, the number of updates and the accuracy.
+    passed: the number of rungs at which the scheduler has let the training continue.
+    """
+
+    trial_id: str
+    updates: int
+    run: Planned | None
+    reached: list[tuple[int, float]] = field(default_factory=list)
+    passed: int = 0
+
+
+def scheduler_of(search: Search) -> TrialScheduler:
+    """Return the scheduler of Ray Tune that a search uses; for this scheduler, rung r is at the time REDUCTION ** r."""
+    told: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
+    if search.scheduler == "asha":
+        return AsyncHyperBandScheduler(**told, max_t=REDUCTION ** len(RUNGS["asha"]), reduction_factor=REDUCTION)
+    # the rule must not pause trainings itself, so it gets an infinite time between two pauses
+    return MedianStoppingRule(**told, min_time_slice=math.inf) if search.scheduler == "median" else FIFOScheduler()
+
+
+class Rungs:
+    """Decides which trainings of one search continue.
+
+    The schedulers of Ray Tune store nothing. When a search continues, they get all earlier accuracies again. Trainings
+    that another table of the plan needs are compared with the others, but never paused or stopped.
+    """
+
+    def __init__(self, name: str, search: Search, plan: Plan, runs: Runs, say: Callable[[str], None]) -> None:
+        self._began = self._saved = time.monotonic()
+        self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
+        self._parts, self._scheduler = RUNGS[search.scheduler], scheduler_of(search)
+        missing = {run.key: run for run in plan.missing}
+        self._trainings = {
+            member.subject_key: _Training(member.subject_key, int(spec.updates), missing.get(member.subject_key))
+            for member in expand(name, plan.profile).members
+            if (spec := member.pretraining)
+        }
+        self._own = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
+        self._unbegun = {key for key in self._own if missing[key].status == "missing"}
+        self._stopped = stopped_early(name, plan.profile)
+        self._earlier_hours = elapsed_hours(name, plan.profile)
+        self._next = [0] * len(self._parts)  # for each rung, the position of the training that is judged next
+        self._judged = [0] * len(self._parts)
+        for training in self._trainings.values():
+            self._scheduler.on_trial_add(None, training)
+            self._read(training)
+        self._judge()
+
+    def begin(self, key: str) -> int | None:
+        """Note that a run begins; return the update of its next rung, or None if it continues to its end."""
+        self._unbegun.discard(key)
+        if key not in self._own or self._trainings[key].passed == len(self._parts):
+            return None
+        return self._update_of(self._trainings[key], self._trainings[key].passed)
+
+    def returned(self, key: str, *, ended: bool) -> None:
+        """Read the accuracies of a run on which no process works any more; `ended` means that none will follow."""
+        if (training := self._trainings.get(key)) is not None:
+            self._read(training)
+            training.run = None if ended else training.run
+            self._judge()
+
+    def holds(self, key: str) -> bool:
+        """Return whether a run waits at a rung until earlier trials have reached it too."""
+        return key in self._own and len(self._trainings[key].reached) > self._trainings[key].passed
+
+    def has_stopped(self, key: str) -> bool:
+        """Return whether the search does not continue a run."""
+        return key in self._own and key in self._stopped
+
+    def count_time(self, now: float) -> None:
+        """Count the time until `now` on the monotonic clock; once the time is over, begin no more trainings."""
+        hours = self._earlier_hours + (now - self._began) / 3600
+        over = self._search.is_over(hours) and bool(self._unbegun)
+        if over or now - self._saved >= SAVE_SECONDS:
+            self._saved = now
+            with suppress(OSError):  # shared storage fails now and then, and the time is saved again soon
+                write_json(elapsed_file(self._name, self._profile), hours)
+        if over:
+            self._say(f"{self._name}: its time is over; trainings that do not begin: {len(self._unbegun)}")
+            self._stop(dict.fromkeys(self._unbegun, 0))
+            self._unbegun = set()
+            self._judge()
+
+    def lines(self) -> list[str]:
+        """Return a line for each rung that says how many trainings were compared, and how many have continued."""
+        return [
+            f"{self._name}, rung at {part:.0%}: {judged} compared, "
+            f"{sum(one.passed > rung for one in self._trainings.values())} continued"
+            for rung, (part, judged) in enumerate(zip(self._parts, self._judged, strict=True))
+        ]
+
+    def _update_of(self, training: _Training, rung: int) -> int:
+        return int(self._parts[rung] * training.updates)
+
+    def _read(self, training: _Training) -> None:
+        """Add the rungs that a training has reached, with the first accuracy from the rung's update on."""
+        # if storage does not answer, the training continues to its next measurement, and is then read again
+        with suppress(OSError, RecordError):
+            points = measured(self._runs, training.trial_id, self._search)
+            for rung in range(len(training.reached), len(self._parts)):
+                training.reached += [point for point in points if point[0] >= self._update_of(training, rung)][:1]
+
+    def _judge(self) -> None:
+        """At each rung, judge the trainings in order, up to the first one that is still on its way there."""
+        order = list(self._trainings.values())
+        for rung in range(len(self._parts)):
+            for training in order[self._next[rung] : self._next[rung - 1] if rung else None]:
+                if training.passed == rung:
+                    if len(training.reached) > rung:
+                        self._compare(training, rung)
+                    elif training.run is not None:
+                        break
+                self._next[rung] += 1
+
+    def _compare(self, training: _Training, rung: int) -> None:
+        key, (update, accuracy) = training.trial_id, training.reached[rung]
+        self._judged[rung] += 1
+        result = {"time": REDUCTION**rung, "accuracy": accuracy}
+        if self._scheduler.on_trial_result(None, training, result) != TrialScheduler.STOP:
+            training.passed += 1
+        elif training.run is not None and key in self._own:
+            found = f"{self._search.metric} {accuracy:.1f}"
+            self._say(f"stopped early: {title(training.run)} at update {update} with {found}; others are better")
+            with suppress(OSError):  # without this file, MLflow shows the run as running
+                (self._runs.folder(key) / STOPPED_EARLY).touch()
+            self._stop({key: update})
+
+    def _stop(self, updates: dict[str, int]) -> None:
+        """Write down after how many updates trainings were stopped, so that later plans leave them out."""
+        self._stopped |= updates
+        for key in updates:
+            self._trainings[key].run = None
+        with suppress(OSError):  # if the file cannot be written, the next sweep comes to the same decisions
+            write_json(stopped_file(self._name, self._profile), self._stopped)
+
+
+def searches_of(plan: Plan, runs: Runs, say: Callable[[str], None]) -> list[Rungs]:
+    """Return the rungs of each search in a plan."""
+    names = sorted({table for run in plan.runs for table in run.tables}.intersection(sweep_names()))
+    searches = {name: read_sweep(declaration(name))[0].search for name in names}
+    return [Rungs(name, search, plan, runs, say) for name, search in searches.items() if search is not None]

@@ -1,0 +1,139 @@
+"""Make one attempt to execute a run, either in a single process or in several processes that Ray Train starts."""
+
+from __future__ import annotations
+
+import gc
+import os
+import socket
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+import ray.train
+import ray.train.torch
+import torch
+from ray import tune
+from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
+from ray.train.v2.api.exceptions import TrainingFailedError
+
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.scheduling.capacity import Demand
+from harness.scheduling.ray_cluster import SAME_VERSIONS, differences, own_node, suitable, versions
+from harness.scheduling.retries import LostError, UnplacedError, UnsuitableError, is_loss, loss_among
+from harness.scheduling.scheduler import ELSEWHERE, STOPPED
+from harness.tracking.attempt import BusyError, fail
+from harness.tracking.record import Runs
+from harness.training.loop import Stopped
+
+
+def trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
+    """Make one attempt to execute a run, and report the run's state to Ray Tune.
+
+    Each attempt starts from the last checkpoint of the run, if there is one.
+    """
+    demand = Demand(**config["demand"])
+    context = _on_this_node(replace(context, recomputes=demand.recomputes, rung_update=config["rung_update"]))
+    state = _together(config, context, demand, scratch) if demand.workers > 1 else _alone(config, context, demand)
+    tune.report({"state": state})
+
+
+def _on_this_node(context: RunContext) -> RunContext:
+    """Add the id of this node to the context; raise UnplacedError if the node is not suitable.
+
+    The sweep has compared the versions of all nodes when it started, but nodes may have joined the cluster since then.
+    Tune ends a process that raises an error, and does not use it for further runs.
+    """
+    node = own_node()
+    if context.stop and os.path.exists(f"{context.stop}-{node}"):
+        raise UnplacedError("its node will soon be shut down")
+    if differing := differences(versions(), context.versions):
+        raise UnsuitableError(f"node {socket.gethostname()} has {differing}; {SAME_VERSIONS}", node)
+    # the folder of the stop file is in HARNESS_HOME, and only this sweep has made it
+    for folder in (Path(context.stop).parent, Path(context.data)) if context.stop else ():
+        try:
+            folder.stat()
+        except FileNotFoundError:  # other errors of shared storage usually pass
+            remedy = "mount HARNESS_HOME and HARNESS_DATA at the same paths on all nodes"
+            raise UnsuitableError(f"node {socket.gethostname()} has no folder {folder}; {remedy}", node) from None
+    return replace(context, node=node)
+
+
+def _alone(config: dict[str, Any], context: RunContext, demand: Demand) -> str:
+    """Execute the run in this process, which Ray Tune may reuse for the next run that needs the same resources.
+
+    On a GPU, the run uses the first device that torch finds, which is the device that Ray has assigned.
+    """
+    on_gpu = demand.gpu > 0 and torch.cuda.is_available()
+    try:
+        device = "cuda:0" if on_gpu else "cpu"
+        return _attempt(config, replace(context, threads=demand.cpus, device=device, gpu_share=demand.gpu))
+    finally:
+        if on_gpu:  # torch would otherwise keep GPU memory that other runs need
+            gc.collect()
+            torch.cuda.empty_cache()
+
+
+def _attempt(config: dict[str, Any], context: RunContext) -> str:
+    """Execute the run and return its final state, ELSEWHERE if another process executes it, or STOPPED after a stop."""
+    try:
+        return execute(config["key"], context, config["companions"]).state
+    except BusyError:
+        return ELSEWHERE
+    except Stopped:
+        return STOPPED
+
+
+def _together(config: dict[str, Any], context: RunContext, demand: Demand, scratch: str) -> str:
+    """Execute the run in several processes; Ray Train does not repeat failed attempts, because the scheduler does."""
+    trainer = ray.train.torch.TorchTrainer(
+        _train_worker,
+        train_loop_config=config | {"context": asdict(replace(context, threads=demand.cpus))},
+        torch_config=ray.train.torch.TorchConfig(
+            backend="nccl" if demand.gpu else "gloo", timeout_s=int(context.silent_rank_s)
+        ),
+        scaling_config=ray.train.ScalingConfig(
+            num_workers=demand.workers,
+            use_gpu=demand.gpu > 0,
+            resources_per_worker={"CPU": demand.cpus} | ({"GPU": demand.gpu} if demand.gpu else {}),
+            placement_strategy="STRICT_PACK" if config["one_node"] else "PACK",
+            label_selector=suitable(context.stop),
+        ),
+        run_config=ray.train.RunConfig(
+            name=f"train-{tune.get_context().get_trial_id()}",
+            storage_path=scratch,  # a temporary folder is enough, because checkpoints are in the folder of the run
+            failure_config=ray.train.FailureConfig(max_failures=0, controller_failure_limit=0),
+        ),
+    )
+    try:
+        state: str = trainer.fit().return_value
+    except TrainingFailedError as error:
+        state = _fallen(error, config["key"], context)
+    return state
+
+
+def _fallen(error: TrainingFailedError, key: str, context: RunContext) -> str:
+    """Return STOPPED if the run was stopped, or ELSEWHERE if another sweep executes it; otherwise raise the error."""
+    failures = getattr(error, "worker_failures", None) or {0: getattr(error, "controller_failure", error)}
+    for failure in failures.values():
+        if isinstance(failure, Stopped):
+            return STOPPED
+        if isinstance(failure, BusyError):
+            return ELSEWHERE
+        if isinstance(failure, UnplacedError):
+            raise failure
+        if isinstance(failure, WorkerGroupStartupTimeoutError):
+            raise UnplacedError("there are not enough free CPUs and GPUs for its workers") from None
+    lost = loss_among(failures)
+    if lost is not None:
+        raise LostError(lost) from None
+    own = next(failure for failure in failures.values() if not is_loss(failure))
+    # If the first process did not raise an error itself, no error has been recorded yet.
+    fail(Runs(Path(context.runs)), key, f"{type(own).__name__}: {own}".strip().splitlines()[-1])
+    raise error
+
+
+def _train_worker(config: dict[str, Any]) -> str:
+    """Execute a run together with other processes; an error in the first process ends the others too."""
+    context = replace(RunContext(**config["context"]), device=str(ray.train.torch.get_device()))
+    return execute(config["key"], _on_this_node(context), config["companions"]).state

@@ -1,0 +1,80 @@
+"""Depth estimation: train an encoder with up-projection blocks on images whose depths are known."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import ClassVar, Literal
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import Declaration, Metric, SceneData, Spec, Tuning, register
+from harness.specs.costs import Costs, Network
+from harness.specs.pretraining import Products, neutral
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Depth(Tuning, Declaration):
+    """Trains a network of the encoder and up-projection blocks with the reverse Huber loss, and tests it.
+
+    Attributes:
+        frame: the height and width to which images are resized.
+        crop: the height and width of the central part of the image that is used.
+        flip, grayscale: the probabilities that a training image is flipped, and that it is converted to grey.
+        brightness, hue: the largest amounts by which brightness and hue are raised or lowered.
+        saturation: the range of the factor by which the saturation is multiplied.
+
+    """
+
+    kind: Literal["depth"]
+    evaluation: str
+    evaluation_version: int
+    subject: str
+    data: SceneData
+    frame: tuple[int, int]
+    crop: tuple[int, int]
+    flip: float
+    grayscale: float
+    brightness: float
+    saturation: tuple[float, float]
+    hue: float
+    learning_rate: float
+    steps: int
+    batch: int
+    momentum: float
+    weight_decay: float
+    seed: int
+    precision: Products = neutral("float32")
+
+    kept: ClassVar[float] = 2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
+    trainer: ClassVar[str] = "harness.evaluation.depth.DepthTraining"
+    compares: ClassVar[bool] = False
+    metrics: ClassVar[tuple[Metric, ...]] = (
+        Metric("depth.pct_1.25", "pct < 1.25", "percent", 1),
+        Metric("depth.pct_1.25_2", "pct < 1.25²", "percent", 1),
+        Metric("depth.pct_1.25_3", "pct < 1.25³", "percent", 1),
+        Metric("depth.rms", "rms", "1", 3, higher_is_better=False),
+        Metric("depth.rel", "rel", "1", 3, higher_is_better=False),
+    )
+
+    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+        form = self.form(others, max(self.crop))
+        network, forward = costs.scene(form, *self.crop)
+        return Network(form, network.parameters, forward)
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset, "depth")
+        validation.check_updates(self)
+        validation.check_statistics(self.batch)
+        validation.check_rate(self.learning_rate)
+        for name, most in (("flip", 1.0), ("grayscale", 1.0), ("brightness", math.inf), ("hue", 0.5)):
+            validation.within(getattr(self, name), most, name)
+        validation.check_range("saturation", self.saturation)
+        high, wide = self.crop
+        if min(self.crop) < 1:
+            raise StructureError("crop", f"must be at least 1 by 1, not {high} by {wide}")
+        if any(cut > whole for cut, whole in zip(self.crop, self.frame, strict=True)):
+            problem = f"{high} by {wide} does not fit into frames of {self.frame[0]} by {self.frame[1]}"
+            raise StructureError("crop", problem)

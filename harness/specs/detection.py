@@ -1,0 +1,100 @@
+"""Object detection: train Faster R-CNN, which contains the encoder, on boxes, and test it by AP50."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import ClassVar, Literal, Self
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import Declaration, Metric, SceneData, Spec, Tuning, changed, register
+from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Products, neutral
+
+REGIONS = 1000  # number of regions in each test image that the network classifies
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Detection(Tuning, Declaration):
+    """Trains a Faster R-CNN that contains the encoder, and tests it; no hyperparameters are compared.
+
+    The output of the encoder's fourth stage is used to propose regions that may show an object. The encoder's fifth
+    stage processes each proposed region separately, and is called the box head.
+
+    Attributes:
+        edges: in training, the range of lengths to which the longest side of an image is resized, in pixels.
+        test_edge: in the test, the length to which the longest side of an image is resized, in pixels.
+        anchors: the sizes of the boxes with which the search for objects starts, in pixels.
+        frozen: whether the weights of the encoder stay unchanged, except in the box head.
+        drops: the times at which the learning rate falls to a tenth, as fractions of `steps`.
+        samples: the number of regions per image with which the box head is trained.
+        warmup_steps: the number of updates over which the learning rate rises from 0.
+
+    """
+
+    kind: Literal["detection"]
+    evaluation: str
+    evaluation_version: int
+    subject: str
+    data: SceneData
+    edges: tuple[int, int]
+    test_edge: int
+    anchors: tuple[int, ...]
+    frozen: bool
+    learning_rate: float
+    drops: tuple[float, ...]
+    steps: int
+    batch: int
+    momentum: float
+    weight_decay: float
+    seed: int
+    samples: int = neutral(512)
+    warmup_steps: int = neutral(0)
+    precision: Products = neutral("float32")
+
+    kept: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
+    trainer: ClassVar[str] = "harness.evaluation.detection.DetectionTraining"
+    compares: ClassVar[bool] = False
+    metrics: ClassVar[tuple[Metric, ...]] = (Metric("detection.ap50", "AP50", "percent", 1),)
+
+    @property
+    def statistics_batch(self) -> int:
+        return 1  # batch norm uses stored statistics, so an image's result does not depend on others
+
+    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+        """Count the operations of training and testing a detector, for whole images and for the regions in them.
+
+        A training image counts as three forward passes, because a backward pass takes as long as two. If the encoder is
+        frozen, it has no backward pass, so a training image counts as one forward pass. The cost of proposing regions
+        is negligible. Images are assumed to have an aspect ratio of 4:3. The area of a training image is
+        assumed to be the mean over all sizes in the range `edges`.
+        """
+        edge = self.test_edge
+        form = self.form(others, edge)
+        network, forward = costs.scene(form, 3 * edge // 4, edge)
+        low, high = self.edges
+        larger = (low * low + low * high + high * high) / 3 / edge**2
+        trained = (1 if self.frozen else 3) * forward * larger + 3 * self.samples * network.region
+        tested = forward + REGIONS * network.region
+        seen = self.steps * self.batch * trained + DATASETS[self.data.dataset].images(self.data.test) * tested
+        return Work(form, 2.0 * seen, PARAMETER_BYTES * self.copies * network.parameters)
+
+    def shortened(self) -> Self:
+        return changed(super().shortened(), warmup_steps=min(self.warmup_steps, 1))
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset, "boxes")
+        validation.check_updates(self)
+        validation.check_rate(self.learning_rate)
+        validation.check_drops(self.drops)
+        low, high = self.edges
+        if not 1 <= low <= high:
+            raise StructureError("edges", f"must be a range above 0, not {low} to {high}")
+        validation.check_at_least_1(self, "test_edge", "samples")
+        if not 0 <= self.warmup_steps <= self.steps:
+            problem = f"must lie between 0 and the {self.steps} steps, not {self.warmup_steps}"
+            raise StructureError("warmup_steps", problem)
+        validation.check_tried("anchors", self.anchors, least=1)

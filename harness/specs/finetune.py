@@ -1,0 +1,211 @@
+"""Fine-tuning: train the encoder together with a new linear classifier on labelled images."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import FinetuneData, Metric, Spec, Subject, register
+from harness.specs.choice import CandidateSpec, Grid, Test
+from harness.specs.costs import Costs, Network, Work
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Precision, neutral
+
+if TYPE_CHECKING:
+    from harness.execution.active_run import ActiveRun
+    from harness.tracking.record import Record
+
+# the name of a list of training images; it ends in the percentage of the images that the list contains
+_LIST = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Finetune(CandidateSpec):
+    """Trains the whole network on labelled images, and scores it on held-out images to compare hyperparameters.
+
+    The learning rate is multiplied by batch / 256, and falls to 0 along a cosine, without warm-up. Batch statistics are
+    computed over `batch` images.
+
+    Attributes:
+        steps: the number of updates, if `epochs` is None.
+        statistics_steps: how fast the running statistics of batch norm change. If `statistics_steps` is n, each update
+            gives the old running statistics a weight of max(1 - n / updates per epoch, 0.9). If `statistics_steps` is
+            None, the old running statistics have a weight of 0.9.
+        hopeless_points: end the training after half of its updates if the held-out score is less than this many
+            percentage points above random guessing. A training that ends early has no score. The paper does not mention
+            that trainings are ended early.
+
+    """
+
+    kind: Literal["finetune"]
+    evaluation_version: int
+    subject: str
+    data: FinetuneData
+    learning_rate: float
+    epochs: int | None
+    batch: int
+    momentum: float
+    weight_decay: float
+    seed: int
+    precision: Precision = neutral("float32")
+    steps: int | None = neutral(None)
+    statistics_steps: float | None = neutral(None)
+    hopeless_points: float | None = neutral(None)
+
+    trainer: ClassVar[str] = "harness.evaluation.finetune.Finetuning"
+    metrics: ClassVar[tuple[Metric, ...]] = (
+        Metric("semi.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("semi.top5", "Top-5", "percent", 1, guesses=5),
+        Metric("finetune.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("finetune.top5", "Top-5", "percent", 1, guesses=5),
+    )
+
+    @property
+    def updates(self) -> float:
+        return self.images(self.data.train) / self.batch
+
+    @property
+    def length(self) -> str:
+        return super().length if self.epochs is None else f"epochs={self.epochs}"
+
+    def images(self, split: str) -> int:
+        if self.epochs is None:
+            return (self.steps or 0) * self.batch
+        return self.epochs * DATASETS[self.data.dataset].images(split)
+
+    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+        return costs.classifier(self.form(others, self.data.image_size), DATASETS[self.data.dataset].classes)
+
+    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+        """Count the operations and the disk space; with `epochs`, the trained network is saved for a later test."""
+        done = super().work(costs, others)
+        return done if self.epochs is None else replace(done, kept_bytes=done.temporary_bytes // self.copies)
+
+    def shortened(self) -> Self:
+        return replace(super().shortened(), epochs=None, hopeless_points=None)
+
+    def trained_on(self, images: str) -> Self:
+        """Return a copy of these settings with another split or list of training images.
+
+        With the returned settings, a low held-out score does not end the training early, because the training images
+        may include the held-out images.
+        """
+        return replace(super().trained_on(images), hopeless_points=None)
+
+    def evaluate(self, run: ActiveRun) -> Record:
+        """Train the network and score it; save it if it may later be selected and tested."""
+        from harness.evaluation.seal import Scores
+        from harness.tracking.record import NETWORK
+
+        task = run.task(self)
+        cost = run.train(task)
+        if self.epochs is not None and run.ranks.plan.rank == 0:
+            task.save_network(run.folder / NETWORK)
+        return run.done(Scores(task.results(), {}), cost)
+
+    def saved(self, run: ActiveRun, key: str) -> Test:
+        from harness.evaluation.finetune import saved
+        from harness.execution.active_run import build_encoder
+        from harness.tracking.record import NETWORK, read_spec
+
+        path = run.runs.folder(key) / NETWORK
+        if not path.exists():
+            raise FileNotFoundError(
+                f"{path} is missing; run `harness retire {key}`, and the next sweep trains it again"
+            )
+        return saved(self, build_encoder(read_spec(run.runs, self.subject, Subject)), path, run.dataset, run.ranks)
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class FinetuneGrid(Grid):
+    """The content of a file in experiments/evaluations with kind `finetune`.
+
+    The candidates are all combinations of learning rates, weight decays and epochs, in the order in which the file
+    lists these values. Settings that are not explained here are explained in `Finetune` and `Choice`.
+
+    Attributes:
+        steps: the number of updates, if `epochs` is left out.
+        over_learning_rate: whether the weight decay of a candidate is divided by its learning rate.
+
+    """
+
+    kind: Literal["finetune"]
+    evaluation: str
+    evaluation_version: int
+    data: FinetuneData
+    learning_rates: tuple[float, ...]
+    weight_decays: tuple[float, ...]
+    batch: int
+    momentum: float
+    seed: int
+    epochs: tuple[int, ...] | None = neutral(None)
+    steps: int | None = neutral(None)
+    over_learning_rate: bool = neutral(False)
+    statistics_steps: float | None = neutral(None)
+    hopeless_points: float | None = neutral(None)
+    retrain: Literal["train+valid"] | None = neutral(None)
+    precision: Precision = neutral("float32")
+
+    def tried(self) -> Iterator[dict[str, Any]]:
+        lengths = self.epochs or (None,)
+        for learning_rate, decay, epochs in itertools.product(self.learning_rates, self.weight_decays, lengths):
+            weight_decay = decay / learning_rate if self.over_learning_rate else decay
+            yield {"learning_rate": learning_rate, "weight_decay": weight_decay, "epochs": epochs}
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset)
+        self._check_length()
+        validation.check_tried("learning_rates", self.learning_rates)
+        validation.check_tried("weight_decays", self.weight_decays, least=0)
+        if self.over_learning_rate and not any(self.weight_decays):
+            raise StructureError("over_learning_rate", "has no effect if every weight decay is 0; leave it out")
+        validation.check_statistics(self.batch)
+        if not 0 < self.momentum < 1:
+            raise StructureError(
+                "momentum", f"must lie between 0 and 1, not {self.momentum}: it is a Nesterov momentum"
+            )
+        if self.statistics_steps is not None and self.statistics_steps <= 0:
+            raise StructureError("statistics_steps", f"must be above 0, not {self.statistics_steps:g}")
+        if self.hopeless_points is not None and not 0 <= self.hopeless_points < 100:
+            raise StructureError("hopeless_points", f"must be at least 0 and below 100, not {self.hopeless_points:g}")
+        _check_labels(self.data)
+        if self.retrain is not None and self.data.train != "train":
+            problem = f"{self.retrain} requires candidates that train on train, not on {self.data.train}; leave it out"
+            raise StructureError("retrain", problem)
+
+    def _check_length(self) -> None:
+        """Raise an error unless the length of the training is given either in epochs or in steps."""
+        if self.epochs is not None and self.steps is not None:
+            problem = f"{self.steps} steps and {list(self.epochs)} epochs are both set; set one to null"
+            raise StructureError("steps", problem)
+        if self.steps is not None:
+            validation.check_at_least_1(self, "steps")
+            if self.retrain is None:
+                raise StructureError(
+                    "retrain", "is missing: with steps, no network is saved for the test; set train+valid"
+                )
+            return
+        if self.epochs is None:
+            raise StructureError("epochs", "is missing; give the length of training as epochs or as steps")
+        validation.check_tried("epochs", self.epochs)
+
+
+def _check_labels(data: FinetuneData) -> None:
+    """Raise an error if `data.train` does not name valid training images.
+
+    Held-out and test images are not valid. The name of a list of images must end in a percentage, as in `simclr-1`.
+    """
+    if any(part in ("valid", "test") for part in data.train.split("+")):
+        problem = f"{data.train} holds images of {data.select} or {data.test}, used for selection and testing"
+        raise StructureError("data.train", f"{problem}; use train, or a list such as balanced-10")
+    share = _LIST.fullmatch(data.train)
+    if data.train != "train" and (share is None or not 0 < float(share[1]) <= 100):
+        problem = f"must be train, or a list that ends in its percentage (balanced-10, simclr-1), not '{data.train}'"
+        raise StructureError("data.train", problem)

@@ -1,0 +1,76 @@
+"""The k-nearest-neighbour evaluation: images get the class of the training images with the most similar features."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, ClassVar, Literal
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import Declaration, Evaluation, Metric, Spec, register
+from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.datasets import DATASETS
+from harness.specs.logistic import FrozenData
+from harness.specs.pretraining import Precision
+
+if TYPE_CHECKING:
+    from harness.execution.active_run import ActiveRun
+    from harness.tracking.record import Record
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Knn(Evaluation, Declaration):
+    """Classifies images by a weighted vote of the training images with the most similar features.
+
+    Attributes:
+        neighbours: the numbers of voting images to try.
+        temperature: the weight of a vote is exp(cosine similarity / temperature).
+        precision: the precision of the encoder, in which the features of the training images are also stored.
+
+    """
+
+    kind: Literal["knn"]
+    evaluation: str
+    evaluation_version: int
+    subject: str
+    data: FrozenData
+    neighbours: tuple[int, ...]
+    temperature: float
+    precision: Precision
+
+    baseline: ClassVar[bool] = True
+    metrics: ClassVar[tuple[Metric, ...]] = (
+        Metric("knn_imagenet.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("knn_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+    )
+
+    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+        """Estimate the cost: a forward pass for each image, and the comparison of scored with training images."""
+        form = self.form(others, self.data.image_size)
+        encoder, forward = costs.encoder(form)
+        data, facts = self.data, DATASETS[self.data.dataset]
+        train, scored = facts.images(data.train), facts.images(data.select) + facts.images(data.test)
+        return Work(form, 2.0 * ((train + scored) * forward + scored * train * encoder.features), 0)
+
+    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+        """Return the GPU memory for a forward pass and for the features of all training images, which each GPU has."""
+        encoder = costs.encoders[self.form(others, self.data.image_size).encoder]
+        value_bytes = PARAMETER_BYTES / 2 if self.precision == "bfloat16" else PARAMETER_BYTES
+        features = DATASETS[self.data.dataset].images(self.data.train) * encoder.features
+        return super().gpu_bytes(costs, others, workers, recomputes) + value_bytes * features
+
+    def evaluate(self, run: ActiveRun) -> Record:
+        from harness.evaluation import knn
+        from harness.evaluation.seal import Seal
+        from harness.execution.active_run import load_encoder
+
+        encoder = load_encoder(run.runs, self.subject)
+        return run.done(knn.evaluate(self, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset, "class")
+        validation.check_tried("neighbours", self.neighbours, least=1)
+        if self.temperature <= 0:
+            raise StructureError("temperature", f"must be above 0, not {self.temperature}")

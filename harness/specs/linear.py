@@ -1,0 +1,124 @@
+"""The papers' linear evaluation: train a linear classifier on frozen features for each of several learning rates."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import ClassVar, Literal, Self
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import Declaration, Evaluation, Features, FinetuneData, Metric, Spec, register
+from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import Precision, View, neutral
+
+
+@dataclass(frozen=True, kw_only=True)
+class LinearData(FinetuneData):
+    """The splits for training, for choosing the best learning rate, and for the test of a linear evaluation.
+
+    Attributes:
+        crop_area, flip: the augmentation of training images: the range of the crop's area, and the probability of a
+            flip.
+        view: augmentations of the pretraining that are also applied to training images. The crop and flip of `view` are
+            ignored, because `crop_area` and `flip` replace them.
+
+    """
+
+    train: Literal["train", "train+valid"]
+    view: View | None = neutral(None)
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Linear(Evaluation, Declaration):
+    """Trains a linear classifier on frozen features for each learning rate, and tests the best of them.
+
+    Attributes:
+        learning_rates: the learning rates to try. With `sgd`, the learning rates are multiplied by batch / 256, and
+            fall to 0 along a cosine, without warm-up. With `adam`, the learning rates are constant, as in the RAFT
+            paper.
+        logit_clip: if it is set to a number a, training uses a * tanh(logits / a) in place of the logits (Table 7).
+        logit_penalty: the weight of the mean squared logit (after clipping, if any) in the loss.
+        precision: the precision of the frozen encoder; the linear classifiers always use float32.
+
+    """
+
+    kind: Literal["linear"]
+    evaluation: str
+    evaluation_version: int
+    subject: str
+    data: LinearData
+    learning_rates: tuple[float, ...]
+    momentum: float
+    epochs: int
+    batch: int
+    seed: int
+    optimizer: Literal["sgd", "adam"] = neutral("sgd")
+    logit_clip: float | None = neutral(None)
+    logit_penalty: float = neutral(0.0)
+    precision: Precision = neutral("float32")
+
+    baseline: ClassVar[bool] = True
+    trainer: ClassVar[str] = "harness.evaluation.linear.LinearEvaluation"
+    metrics: ClassVar[tuple[Metric, ...]] = (
+        Metric("linear_imagenet.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("linear_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+        Metric("linear_places365.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("linear_raft.top1", "Top-1", "percent", 2, guesses=1),
+    )
+
+    def canonical(self) -> Self:
+        """Return the settings, without `data.view` if this view has no augmentation except crop and flip."""
+        data, view = self.data, self.data.view
+        if view is not None:
+            view = replace(view, crop_area=data.crop_area, flip=data.flip).canonical()
+            adds = view.jitter or view.grayscale or view.blur or view.solarize or view.operations
+            view = view if adds else None
+        return replace(self, data=replace(data, view=view))
+
+    def condition(self) -> Spec:
+        data, view = self.data, self.data.view
+        if view is not None:
+            view = view.acting(data.image_size, DATASETS[data.dataset].grey)
+        return replace(self, subject="", data=replace(data, view=view)).canonical()
+
+    @property
+    def update_batch(self) -> int:
+        return self.batch
+
+    @property
+    def updates(self) -> float:
+        return self.epochs * DATASETS[self.data.dataset].images(self.data.train) / self.batch
+
+    @property
+    def features(self) -> Features:
+        data = self.data
+        return Features(self.subject, data, data.image_size, self.precision, self.seed, self.epochs, self.batch)
+
+    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+        """Estimate the cost: a forward pass for each image and epoch, and the operations of the linear classifiers."""
+        form = self.form(others, self.data.image_size)
+        encoder, forward = costs.encoder(form)
+        facts = DATASETS[self.data.dataset]
+        heads = len(self.learning_rates) * encoder.features * facts.classes
+        trained = self.epochs * facts.images(self.data.train)
+        scored = facts.images(self.data.select) + facts.images(self.data.test)
+        flops = 2.0 * (trained * (forward + 3 * heads) + scored * (forward + heads))
+        return Work(form, flops, PARAMETER_BYTES * 4 * heads)
+
+    def shortened(self) -> Self:
+        return replace(self, epochs=1)
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset, "class")
+        validation.check_at_least_1(self, "epochs", "batch")
+        if not self.learning_rates:
+            raise StructureError("learning_rates", "must list at least one")
+        if self.data.view is not None:
+            validation.check_view(self.data.view, "data.view")
+        if self.logit_clip is not None and self.logit_clip <= 0:
+            raise StructureError("logit_clip", f"must be above 0, not {self.logit_clip}")
+        validation.within(self.logit_penalty, math.inf, "logit_penalty")

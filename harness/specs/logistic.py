@@ -1,0 +1,130 @@
+"""The linear evaluation for transfer to other datasets: logistic regression on frozen features."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, ClassVar, Literal, Self
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import Declaration, Evaluation, EvaluationData, Metric, Spec, register
+from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.datasets import DATASETS
+
+if TYPE_CHECKING:
+    from harness.execution.active_run import ActiveRun
+    from harness.tracking.record import Record
+
+# assumed number of times that each fit reads all features; a rough number is enough, because computing the features
+# takes most of the time
+PASSES = 20
+REHEARSED_STRENGTHS = 2
+# Each fit stores its features twice in float32 and once in float64, and 15 matrices, such as logits and gradients, with
+# a float64 number for each image and class. A test compares this estimate with the memory that a fit really needs.
+FEATURE_BYTES, CLASS_BYTES = 16, 15 * 8
+
+
+@dataclass(frozen=True, kw_only=True)
+class FrozenData(EvaluationData):
+    """The splits of a dataset; the features of each image are computed only once, from its centre."""
+
+    train: Literal["train"]
+    image_size: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Strengths:
+    """The regularisation strengths to try: `count` values from `low` to `high`, spaced logarithmically."""
+
+    count: int
+    low: float
+    high: float
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Logistic(Evaluation, Declaration):
+    """Fits a logistic regression on frozen features for each regularisation strength, and tests the best one.
+
+    For each regularisation strength lambda, the fit finds the weights W and b that minimise the following sum over all
+    images i, which have the features f_i and the class y_i:
+
+        sum_i cross_entropy(W f_i + b, y_i) + lambda / 2 |W|^2.
+
+    With the lambda that gives the best held-out score, the weights are fitted again on training and held-out images
+    together, and then tested. If an image can have several classes, the cross-entropy is the sum of the binary
+    cross-entropies of all classes.
+    """
+
+    kind: Literal["logistic"]
+    evaluation: str
+    evaluation_version: int
+    subject: str
+    data: FrozenData
+    strengths: Strengths
+
+    caches: ClassVar[bool] = True
+    metrics: ClassVar[tuple[Metric, ...]] = (
+        Metric("transfer.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("transfer.mean_per_class", "Mean per class", "percent", 1, guesses=1),
+        Metric("transfer.map11", "11-point mAP", "percent", 1),
+    )
+
+    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+        """Estimate the cost: a forward pass for each image, and the operations of the fits.
+
+        Each fit reads all features PASSES times, and multiplies them with the weights and with the gradient of the
+        logits. There is one fit on the training images for every lambda, and another on training and held-out images
+        together for the best lambda. Disk space is needed only for the features.
+        """
+        form = self.form(others, self.data.image_size)
+        encoder, forward = costs.encoder(form)
+        data, facts = self.data, DATASETS[self.data.dataset]
+        train, select, test = (facts.images(split) for split in (data.train, data.select, data.test))
+        seen = self.strengths.count * train + train + select
+        head = encoder.features * facts.classes
+        images = train + select + test
+        flops = 2.0 * (images * forward + 2 * PASSES * seen * head)
+        return Work(form, flops, 0, PARAMETER_BYTES * images * encoder.features)
+
+    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+        """Return the GPU memory needed to compute the features or to fit the classifiers, whichever is larger.
+
+        The fits use only one GPU, even if several GPUs have computed the features.
+        """
+        encoder, facts = costs.encoders[self.form(others, self.data.image_size).encoder], DATASETS[self.data.dataset]
+        images = facts.images(self.data.train) + facts.images(self.data.select)
+        fits = images * (FEATURE_BYTES * encoder.features + CLASS_BYTES * facts.classes)
+        pass_bytes = super().gpu_bytes(costs, others, workers, recomputes)
+        return max(pass_bytes, PARAMETER_BYTES * encoder.parameters + fits)
+
+    def shortened(self) -> Self:
+        count = min(self.strengths.count, REHEARSED_STRENGTHS)
+        return replace(self, strengths=replace(self.strengths, count=count))
+
+    def evaluate(self, run: ActiveRun) -> Record:
+        """Compute the features and fit classifiers to them; if another run has stored the same features, use those."""
+        from harness.evaluation.feature_cache import FeatureStore
+        from harness.evaluation.logistic import TransferEvaluation
+        from harness.evaluation.logistic_regression.solver import fit_path
+        from harness.evaluation.seal import Seal
+        from harness.execution.active_run import load_encoder
+        from harness.tracking.record import FEATURES
+
+        folder, encoder = run.runs.folder(self.subject) / FEATURES, load_encoder(run.runs, self.subject)
+        store = FeatureStore(folder, encoder, run.dataset, self.data.image_size, run.ranks, run.observer.note)
+        evaluation = TransferEvaluation(self, store, fit_path, run.observer)
+        return run.done(evaluation.score(Seal(run.folder)), run.spent(evaluation.total))
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset)
+        strengths = self.strengths
+        if strengths.count < 1:
+            raise StructureError("strengths.count", f"must be at least 1, not {strengths.count}")
+        if not 0 < strengths.low <= strengths.high:
+            problem = f"must be above 0 and at most strengths.high ({strengths.high:g}), not {strengths.low:g}"
+            raise StructureError("strengths.low", problem)
+        if (strengths.count == 1) != (strengths.low == strengths.high):
+            problem = f"{strengths.count} does not fit the range {strengths.low:g} to {strengths.high:g}"
+            raise StructureError("strengths.count", f"{problem}; use 1 only if low = high")

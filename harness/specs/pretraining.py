@@ -1,0 +1,413 @@
+"""Define the settings of pretrainings, and of encoders that are untrained or imported, as frozen dataclasses.
+
+Two pretrainings are the same run if and only if all their settings are equal. Settings that say where and how a run
+executes (devices, workers, reporting intervals, folders) are not part of a spec. The names of settings follow the BYOL
+paper.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+from typing import Any, ClassVar, Literal, Self
+
+from harness.methods import Range
+from harness.specs.base import Metric, Norm, Run, Spec, Subject, register
+from harness.specs.costs import KEPT, PARAMETER_BYTES, Costs, Form, Work, passing
+from harness.specs.datasets import DATASETS
+
+# harness/training/precision.py explains what each precision means
+Precision = Literal["float32", "tf32", "bfloat16", "float64"]
+# the precisions for networks that cannot compute in bfloat16 or float64
+Products = Literal["float32", "tf32"]
+# the smallest image size in pixels at which blur has an effect; below this size, its kernel is a single pixel
+SMALLEST_BLURRED = 20
+# a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
+REHEARSED_EPOCHS = 2
+
+
+def neutral(value: Any) -> Any:
+    """Declare a setting that was added after runs had been recorded; `value` is its default.
+
+    Run keys ignore settings that have this default value, so the keys of older runs stay valid.
+    """
+    return field(default=value, metadata={"neutral": value})
+
+
+@dataclass(frozen=True, kw_only=True)
+class View:
+    """The probabilities and ranges of the random augmentations of a view, as in a column of the paper's Table 6.
+
+    Attributes:
+        operations: the number of operations of RandAugment that are applied to the crop, before all other
+            augmentations.
+        magnitude: the strength of RandAugment's operations, from 0 to 30.
+
+    """
+
+    crop_area: tuple[float, float]
+    flip: float
+    jitter: float
+    brightness: float
+    contrast: float
+    saturation: float
+    hue: float
+    grayscale: float
+    blur: float
+    blur_sigma: tuple[float, float]
+    solarize: float
+    operations: int = neutral(0)
+    magnitude: int = neutral(0)
+
+    def canonical(self) -> View:
+        """Reset the parameters of all operations that the view never applies, because they have no effect."""
+        view = self
+        if view.jitter == 0.0:
+            view = replace(view, brightness=0.0, contrast=0.0, saturation=0.0, hue=0.0)
+        if view.operations == 0:
+            view = replace(view, magnitude=0)
+        return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
+
+    def acting(self, image_size: int, grey: bool) -> View:
+        """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
+
+        Changing the saturation or hue of a grey pixel has no effect, and conversion to grayscale only multiplies the
+        pixel by 0.9999.
+        """
+        view = self
+        if image_size < SMALLEST_BLURRED:
+            view = replace(view, blur=0.0)
+        if grey:
+            jitter = view.jitter if view.brightness or view.contrast else 0.0
+            view = replace(view, jitter=jitter, saturation=0.0, hue=0.0, grayscale=0.0)
+        return view
+
+
+@dataclass(frozen=True, kw_only=True)
+class Views:
+    """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'."""
+
+    first: View
+    second: View
+
+
+@dataclass(frozen=True, kw_only=True)
+class Data:
+    """The images on which a pretraining trains.
+
+    `version`, `split_id`, `store` and `stand_in` are properties of the dataset, which are filled in automatically.
+    """
+
+    dataset: str
+    split: Literal["train", "train+valid"]
+    image_size: int
+    views: Views
+    version: int
+    split_id: str
+    store: str
+    stand_in: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class Model:
+    """The encoder, and the projector and predictor that follow it.
+
+    Projector and predictor are given by the widths of their layers, with batch norm and ReLU after each hidden layer.
+    For supervised training, `projector` is empty and `predictor` is None, because a linear classifier follows the
+    encoder.
+
+    Attributes:
+        norm: the type of all norm layers. With group norm, convolutions also standardise their weights, and the network
+            uses no batch statistics.
+        output_norm: whether the projector ends in batch norm that scales but adds no offset, as in the original SimCLR.
+        predictor_start: how the predictor's weights are initialised; `identity` requires a predictor that is a single
+            square layer.
+        initial_scale: a factor on all initial weights of convolutions and linear layers.
+
+    """
+
+    encoder: str
+    width: int
+    norm: Norm
+    projector: tuple[int, ...]
+    predictor: tuple[int, ...] | None
+    output_norm: bool = neutral(False)
+    predictor_start: Literal["random", "identity"] = neutral("random")
+    initial_scale: float = neutral(1.0)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Method:
+    """The identity of a user's own method: its function `name`, and the hash of the Python file with this function.
+
+    interface: a number that changes if methods get other arguments.
+    bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
+    """
+
+    interface: Literal[1]
+    name: str
+    sha256: str
+    bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+    loss_range: Range = neutral((None, None))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Objective:
+    """The loss function of a pretraining, and the target network that it needs.
+
+    Attributes:
+        name: the type of the loss. `bootstrap` is the InfoNCE loss of the paper's Section 5, which is BYOL's loss for
+            beta = 0, and SimCLR's for beta = 1 without predictor and target network. `align` is the loss of the RAFT
+            paper: the distance between the predictions of both views, plus `cross_model` times the distance of these
+            predictions from the target. `cross_model` is -1 for RAFT and +1 for BYOL'. `supervised` is the
+            cross-entropy between labels and predictions, on one view. `own` is the loss of a user's own `method`.
+        target: how the target network changes. With `ema`, the target network is a moving average of the online network
+            with decay rate tau, and with `constant`, it keeps its initial weights. With `stop_gradient`, the online
+            network is also the target network, but gets no gradient from the targets. With `online`, the online network
+            is also the target network, and gets gradients from the targets too. Supervised training has no target
+            network.
+        normalization: how predictions and targets are normalised before they are compared (Table 20).
+        scaled: whether the InfoNCE terms are multiplied by 2 * temperature. If `scaled` is false, the loss for beta = 1
+            is NT-Xent, the loss of SimCLR.
+        predictor_fit: how the predictor gets its weights. `least_squares` computes the best linear predictor for every
+            batch instead of training one.
+        tangential: whether the part of the gradient that only changes the length of a projection is removed (RAFT).
+        label_smoothing: the fraction of a label's weight that is spread over all classes. Only supervised training
+            smooths labels.
+        settings: the values of the parameters of the user's own method, by name.
+
+    """
+
+    name: Literal["bootstrap", "align", "supervised", "own"]
+    predictor: bool
+    target: Literal["ema", "constant", "stop_gradient", "online"] | None
+    tau_base: float | None
+    beta: float
+    temperature: float | None
+    normalization: Literal["l2", "layer", "batch", "none"] = neutral("l2")
+    scaled: bool = neutral(True)
+    predictor_fit: Literal["learned", "least_squares"] = neutral("learned")
+    tau_schedule: Literal["cosine", "constant"] = neutral("cosine")
+    cross_model: float | None = neutral(None)
+    tangential: bool = neutral(False)
+    label_smoothing: float = neutral(0.0)
+    method: Method | None = neutral(None)
+    settings: dict[str, Any] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+
+
+@dataclass(frozen=True, kw_only=True)
+class Optimizer:
+    """The optimizer of a pretraining.
+
+    Attributes:
+        name: the algorithm. For `lars` and `sgd` (with Nesterov momentum), the learning rate is base_lr * update_batch
+            / 256 times the schedule's factor. For `adam`, the learning rate is base_lr times the schedule's factor.
+        momentum: the decay rate of the momentum; for `adam`, this is beta_1, and beta_2 is 0.999.
+        trust: the trust coefficient of LARS; None for other optimizers.
+        predictor_multiplier: a factor on the learning rate of the predictor (lambda in the paper).
+        projector_multiplier: a factor on the learning rate of the projector (mu in the paper).
+
+    """
+
+    name: Literal["lars", "sgd", "adam"]
+    base_lr: float
+    weight_decay: float
+    momentum: float
+    trust: float | None
+    predictor_multiplier: float = neutral(1.0)
+    projector_multiplier: float = neutral(1.0)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Schedule:
+    """The length of a pretraining and its batch sizes.
+
+    Attributes:
+        update_batch: the number of images in an update of the weights.
+        statistics_batch: the number of images over which batch norm computes its statistics, and among which SimCLR's
+            loss finds negatives.
+        decay: `cosine` lowers the learning rate to 0 after the warm-up; `none` keeps it constant.
+
+    """
+
+    epochs: int
+    warmup_epochs: int
+    update_batch: int
+    statistics_batch: int
+    decay: Literal["cosine", "none"] = neutral("cosine")
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Pretrain(Subject, Run):
+    """The complete settings of a pretraining."""
+
+    kind: Literal["pretrain"]
+    recipe_version: int
+    data: Data
+    model: Model
+    objective: Objective
+    optimizer: Optimizer
+    schedule: Schedule
+    seed: int
+    precision: Precision = neutral("float32")
+
+    pretrains: ClassVar[bool] = True
+    metrics: ClassVar[tuple[Metric, ...]] = (
+        Metric("pretrain.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("pretrain.top5", "Top-5", "percent", 1, guesses=5),
+        Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
+        Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
+    )
+
+    def canonical(self) -> Self:
+        objective, model = self.objective, self.model
+        # with a decay rate of 1, the moving average would never change
+        if objective.target == "ema" and objective.tau_base == 1.0:
+            objective = replace(objective, target="constant")
+        if objective.target != "ema":
+            objective = replace(objective, tau_base=None, tau_schedule="cosine")
+        if objective.beta == 0.0:
+            objective = replace(objective, temperature=None, scaled=True)
+        if not objective.predictor or objective.predictor_fit == "least_squares":
+            model = replace(model, predictor=None)
+        views = Views(first=self.data.views.first.canonical(), second=self.data.views.second.canonical())
+        return replace(self, objective=objective, model=model, data=replace(self.data, views=views))
+
+    def condition(self) -> Spec:
+        size, grey = self.data.image_size, DATASETS[self.data.dataset].grey
+        views = Views(first=self.data.views.first.acting(size, grey), second=self.data.views.second.acting(size, grey))
+        return replace(self, data=replace(self.data, views=views)).canonical()
+
+    @property
+    def architecture(self) -> tuple[str, int, Norm]:
+        return self.model.encoder, self.model.width, self.model.norm
+
+    @property
+    def update_batch(self) -> int:
+        return self.schedule.update_batch
+
+    @property
+    def statistics_batch(self) -> int:
+        return self.schedule.statistics_batch
+
+    @property
+    def updates(self) -> float:
+        return self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split) / self.schedule.update_batch
+
+    @property
+    def image_list(self) -> str:
+        return self.data.split
+
+    def shortened(self) -> Self:
+        warmup = min(self.schedule.warmup_epochs, 1)
+        return replace(self, schedule=replace(self.schedule, epochs=REHEARSED_EPOCHS, warmup_epochs=warmup))
+
+    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+        """Return the number of operations of a pretraining, and the disk space that it needs.
+
+        Each of the two views passes forward and backward through the online network, and forward through the target
+        network if the target has its own weights. A backward pass counts as two forward passes. Supervised training has
+        a single view, which passes through the encoder and a classifier.
+        """
+        form = self._form()
+        encoder, forward = costs.encoder(form)
+        online, target = self._parameters(costs)
+        passed = forward - encoder.parameters  # projector and predictor need one multiply-add for each parameter
+        per_image = self._views * (3 * (passed + online) + (passed + target) * bool(target))
+        images = self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split)
+        # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
+        checkpoint = 2 * online + target
+        temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
+        return Work(form, 2.0 * per_image * images, temporary, kept)
+
+    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+        """Return the bytes for weights and momentum, for the target network, and for the activations of all images.
+
+        Gradients need no extra memory, because activations are freed while gradients are computed. A loss with
+        negatives needs a matrix of similarities between the projections on this GPU and those on all GPUs, and three
+        more matrices of the same size.
+        """
+        form, statistics = self._form(), self.schedule.statistics_batch
+        # images that do not share batch statistics pass through the network one group after the other
+        images = min(statistics, self.schedule.update_batch // workers)
+        online, target = self._parameters(costs)
+        similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
+        state = PARAMETER_BYTES * (2 * online + target + similarities)
+        kept = costs.kept(form) * KEPT[self.precision]
+        kept *= costs.encoders[form.encoder].recomputed if recomputes else 1
+        return state + images * (self._views * kept + passing(form))
+
+    def _form(self) -> Form:
+        return Form(self.kind, f"{self.model.encoder}_x{self.model.width}", self.data.image_size)
+
+    @property
+    def _views(self) -> int:
+        return 1 if self.objective.name == "supervised" else 2
+
+    def _parameters(self, costs: Costs) -> tuple[int, int]:
+        """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""
+        encoder = costs.encoders[self._form().encoder]
+        projector = _mlp((encoder.features, *self.model.projector))
+        head = _mlp((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
+        if self.objective.name == "supervised":
+            head = encoder.features * DATASETS[self.data.dataset].classes
+        own_target = self.objective.target in ("ema", "constant")
+        return encoder.parameters + projector + head, (encoder.parameters + projector) * own_target
+
+
+def _mlp(widths: tuple[int, ...]) -> int:
+    return sum(a * b for a, b in pairwise(widths))
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class RandomEncoder(Subject):
+    """An encoder with random initial weights, which is not trained.
+
+    Tables show the result of an untrained encoder for comparison.
+    """
+
+    kind: Literal["random"]
+    encoder: str
+    width: int
+    norm: Norm
+    seed: int
+
+    @property
+    def architecture(self) -> tuple[str, int, Norm]:
+        return self.encoder, self.width, self.norm
+
+    @property
+    def initial_seed(self) -> int:
+        return self.seed
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Imported(Subject):
+    """An imported encoder, which was trained by another project and uses batch norm.
+
+    Attributes:
+        encoder: the name of one of our encoders, or a text that describes the layers of another encoder.
+        padding, inputs: how convolutions pad images, and how pixels are scaled; see
+            harness.interop.infer_architecture.
+
+    """
+
+    kind: Literal["imported"]
+    encoder: str
+    width: int
+    padding: Literal["torch", "same", "same_pool"]
+    tensors_sha256: str
+    inputs: Literal["normalised", "unit"] = neutral("normalised")
+
+    imported: ClassVar[bool] = True
+
+    @property
+    def architecture(self) -> tuple[str, int, Norm]:
+        return self.encoder, self.width, "batch"
+
+    def seeded(self, seed: int) -> Self:
+        return self

@@ -1,0 +1,74 @@
+"""Compute the key of a run, a hash of the canonical JSON of its spec.
+
+`Spec.canonical` resets every setting that has no effect, so that two specs have the same key if they describe the same
+run in different ways. If a setting is added after runs have been recorded, it declares a neutral value, by
+`metadata={"neutral": value}`. The JSON leaves out every setting that has its neutral value, so that a new setting does
+not change the keys of existing runs.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import MISSING, fields, is_dataclass
+from functools import cache
+from typing import Any
+
+from harness.specs.base import Spec
+
+# the number of hexadecimal digits in a key; with these 64 bits, two runs practically never get the same key
+KEY_LENGTH = 16
+# Most values have these types, which need no conversion. Checking for them first makes `plain` much faster, which
+# matters because the runs of all tables have a million settings in total.
+_UNCHANGED = frozenset((type(None), bool, int, str))
+_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False)
+
+
+def plain(value: Any) -> Any:
+    """Convert `value` to JSON types; raise ValueError or TypeError if this is impossible."""
+    if value is None or isinstance(value, bool | int | str):
+        return value
+    if isinstance(value, float):
+        if not math.isfinite(value):
+            raise ValueError(f"{value} has no canonical form")
+        return value + 0.0  # adding 0.0 turns -0.0 into 0.0
+    if isinstance(value, tuple):
+        return [item if type(item) in _UNCHANGED else plain(item) for item in value]
+    if is_dataclass(value) and not isinstance(value, type):
+        told = {}
+        for name, neutral in _neutral(type(value)).items():
+            item = getattr(value, name)
+            if neutral is MISSING or item != neutral:
+                told[name] = item if type(item) in _UNCHANGED else plain(item)
+        return told
+    if isinstance(value, dict):
+        if not all(isinstance(name, str) for name in value):
+            raise TypeError(f"only text keys have a canonical form, not {list(value)!r}")
+        return {name: plain(item) for name, item in value.items()}
+    raise TypeError(f"{type(value).__name__} has no canonical form: {value!r}")
+
+
+@cache
+def _neutral(cls: type) -> dict[str, Any]:
+    """Return the neutral value of each field of a dataclass, or MISSING for a field without a neutral value."""
+    return {field.name: field.metadata.get("neutral", MISSING) for field in fields(cls)}
+
+
+def by_dotted_name(spec: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield every value of a nested mapping with its dotted name."""
+    for name, value in spec.items():
+        if isinstance(value, Mapping):
+            yield from by_dotted_name(value, f"{prefix}{name}.")
+        else:
+            yield f"{prefix}{name}", value
+
+
+def canonical_json(spec: Spec) -> str:
+    return _ENCODER.encode(plain(spec.canonical()))
+
+
+def run_key(spec: Spec) -> str:
+    """Return the key of a run, which identifies the run in folder names, records, MLflow and tables."""
+    return hashlib.sha256(canonical_json(spec).encode()).hexdigest()[:KEY_LENGTH]

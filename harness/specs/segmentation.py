@@ -1,0 +1,95 @@
+"""Semantic segmentation: train an encoder with a fully convolutional head on images with masks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, ClassVar, Literal
+
+from harness.core.from_dict import StructureError
+from harness.specs import validation
+from harness.specs.base import Metric, SceneData, Spec, register
+from harness.specs.choice import CandidateSpec, Grid
+from harness.specs.costs import Costs, Network
+from harness.specs.pretraining import Products, neutral
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class Segmentation(CandidateSpec):
+    """Trains a segmentation network, and scores it by mean IoU on held-out images to compare learning rates.
+
+    Attributes:
+        crop: the side of the square that is cut from an image, in pixels.
+        scales: the range of the factor by which an image is resized before the square is cut out.
+        learning_rate: the learning rate, which is not multiplied by the batch size.
+        drops: the times at which the learning rate falls to a tenth, as fractions of `steps`.
+
+    """
+
+    kind: Literal["segmentation"]
+    evaluation_version: int
+    subject: str
+    data: SceneData
+    crop: int
+    scales: tuple[float, float]
+    flip: float
+    learning_rate: float
+    drops: tuple[float, ...]
+    steps: int
+    batch: int
+    momentum: float
+    weight_decay: float
+    seed: int
+    precision: Products = neutral("float32")
+
+    kept: ClassVar[float] = 1.2  # activation memory as a multiple of the encoder's; the head has large feature maps
+    trainer: ClassVar[str] = "harness.evaluation.segmentation.SegmentationTraining"
+    metrics: ClassVar[tuple[Metric, ...]] = (Metric("segmentation.miou", "mIoU", "percent", 1),)
+
+    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+        form = self.form(others, self.crop)
+        network, forward = costs.scene(form, self.crop, self.crop)
+        return Network(form, network.parameters, forward)
+
+
+@register
+@dataclass(frozen=True, kw_only=True)
+class SegmentationGrid(Grid):
+    """The content of a file in experiments/evaluations with kind `segmentation`.
+
+    See `Segmentation` and `Choice` for the meaning of the settings.
+    """
+
+    kind: Literal["segmentation"]
+    evaluation: str
+    evaluation_version: int
+    data: SceneData
+    crop: int
+    scales: tuple[float, float]
+    flip: float
+    learning_rates: tuple[float, ...]
+    drops: tuple[float, ...]
+    steps: int
+    batch: int
+    momentum: float
+    weight_decay: float
+    retrain: Literal["train+valid"]
+    seed: int
+    precision: Products = neutral("float32")
+
+    def tried(self) -> Iterator[dict[str, Any]]:
+        return ({"learning_rate": learning_rate} for learning_rate in self.learning_rates)
+
+    def check(self) -> None:
+        validation.check_labelled(self.data.dataset, "mask")
+        if self.data.train != "train":
+            problem = f"{self.data.train} holds images of {self.data.select}, used for selection; use train"
+            raise StructureError("data.train", problem)
+        validation.check_updates(self)
+        validation.check_statistics(self.batch)
+        validation.check_tried("learning_rates", self.learning_rates)
+        validation.check_drops(self.drops)
+        validation.check_range("scales", self.scales)
+        validation.within(self.flip, 1.0, "flip")
+        validation.check_at_least_1(self, "crop")

@@ -1,0 +1,259 @@
+"""Check the settings of runs for invalid values, and for values that contradict each other.
+
+`check_pretrain` checks the settings of a pretraining. All other public functions here check settings of evaluations.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from harness.config.method_file import SETTINGS, limits
+from harness.core.from_dict import StructureError
+from harness.specs.datasets import DATASETS, RecordType
+from harness.specs.pretraining import Objective, Optimizer, Pretrain, Schedule, View
+
+WIDEST = 4  # the largest width in Table 9; wider encoders are not implemented, and their costs are unknown
+
+
+def check_pretrain(spec: Pretrain) -> None:
+    """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
+    if not 1 <= spec.model.width <= WIDEST:
+        raise StructureError("model.width", f"must be 1 to {WIDEST}, not {spec.model.width}")
+    check_view(spec.data.views.first, "data.views.first")
+    check_view(spec.data.views.second, "data.views.second")
+    if (spec.objective.name == "own") != (spec.objective.method is not None):
+        raise StructureError("objective.name", "is own if, and only if, a sweep names the file of a method")
+    if spec.objective.name == "supervised":
+        _check_supervised(spec)
+    else:
+        _check_objective(spec)
+        _check_target(spec.objective)
+        _check_bounds(spec.objective)
+    _check_optimizer(spec.optimizer)
+    _check_schedule(spec.schedule)
+
+
+def check_view(view: View, key: str) -> None:
+    for name in ("flip", "jitter", "grayscale", "blur", "solarize"):
+        within(getattr(view, name), 1.0, f"{key}.{name}")
+    for name, limit in (("operations", 2), ("magnitude", 30)):
+        within(getattr(view, name), limit, f"{key}.{name}")
+    for name, most in (("crop_area", 1.0), ("blur_sigma", math.inf)):
+        low, high = getattr(view, name)
+        if not 0 < low <= high <= most:
+            also = f" and at most {most:g}" if math.isfinite(most) else ""
+            raise StructureError(f"{key}.{name}", f"must be a range above 0{also}, not {low} to {high}")
+
+
+def within(value: float, most: float, key: str) -> None:
+    if not 0 <= value <= most:
+        wanted = f"must lie between 0 and {most:g}" if math.isfinite(most) else "must be at least 0"
+        raise StructureError(key, f"{wanted}, not {value}")
+
+
+def _check_objective(spec: Pretrain) -> None:
+    objective = spec.objective
+    _check_heads(spec)
+    within(objective.beta, math.inf, "objective.beta")
+    if objective.beta > 0 and objective.temperature is None:
+        raise StructureError("objective.beta", f"{objective.beta} requires an objective.temperature")
+    if objective.beta == 0 and objective.temperature is not None:
+        raise StructureError("objective.temperature", "has no effect if beta is 0; set it to null")
+    if objective.temperature is not None and objective.temperature <= 0:
+        raise StructureError("objective.temperature", f"must be above 0, not {objective.temperature}")
+    if objective.beta == 0 and not objective.scaled:
+        raise StructureError("objective.scaled", "has no effect if beta is 0; leave it out")
+    if objective.beta > 0 and objective.normalization != "l2":
+        raise StructureError("objective.normalization", "must be l2 if beta is not 0: negatives use cosine similarity")
+    if (objective.name == "align") != (objective.cross_model is not None):
+        wanted = "is required if" if objective.name == "align" else "has no effect unless"
+        raise StructureError("objective.cross_model", f"{wanted} objective.name is align")
+    if objective.name == "align" and (objective.beta > 0 or objective.normalization != "l2"):
+        raise StructureError("objective.name", "align supports no negatives and no normalization except l2")
+    if objective.tangential and objective.target == "online":
+        raise StructureError("objective.tangential", "requires a target without gradients")
+    if objective.label_smoothing != 0:
+        raise StructureError("objective.label_smoothing", "has no effect unless objective.name is supervised")
+
+
+def _check_heads(spec: Pretrain) -> None:
+    objective, model = spec.objective, spec.model
+    for key, widths in (("model.projector", model.projector), ("model.predictor", model.predictor)):
+        if widths is not None and (not widths or min(widths) < 1):
+            raise StructureError(key, "must list the width of every layer, each at least 1")
+    solved = objective.predictor_fit == "least_squares"
+    if solved and not objective.predictor:
+        raise StructureError("objective.predictor_fit", "has no effect if objective.predictor is false")
+    if objective.predictor and not solved and model.predictor is None:
+        raise StructureError("model.predictor", "is required if objective.predictor is true")
+    if model.predictor and model.predictor[-1] != model.projector[-1]:
+        raise StructureError("model.predictor", "the last layer must be as wide as the last layer of the projector")
+    if solved and spec.schedule.statistics_batch <= model.projector[-1]:
+        problem = f"for least squares, the last width must be below {spec.schedule.statistics_batch} (statistics_batch)"
+        raise StructureError("model.projector", problem)
+    if model.predictor_start == "identity" and model.predictor != model.projector[-1:]:
+        raise StructureError("model.predictor_start", "identity requires a predictor with one square layer")
+    _check_scale(spec)
+    multiplier = spec.optimizer.predictor_multiplier
+    if multiplier != 1.0 and (solved or not objective.predictor):
+        raise StructureError("optimizer.predictor_multiplier", f"{multiplier} has no effect: no predictor is learned")
+
+
+# The settings that supervised training does not use, each with the only value that is valid for supervised training.
+_UNLABELLED: dict[str, Any] = {
+    "model.projector": (),
+    "model.predictor": None,
+    "model.output_norm": False,
+    "model.predictor_start": "random",
+    "objective.predictor": False,
+    "objective.target": None,
+    "objective.tau_base": None,
+    "objective.beta": 0.0,
+    "objective.temperature": None,
+    "objective.normalization": "l2",
+    "objective.scaled": True,
+    "objective.predictor_fit": "learned",
+    "objective.tau_schedule": "cosine",
+    "objective.cross_model": None,
+    "objective.tangential": False,
+    "optimizer.predictor_multiplier": 1.0,
+    "optimizer.projector_multiplier": 1.0,
+}
+
+
+def _check_supervised(spec: Pretrain) -> None:
+    for key, absent in _UNLABELLED.items():
+        section, name = key.split(".")
+        if getattr(getattr(spec, section), name) != absent:
+            raise StructureError(key, f"is not used in supervised training; set it to {json.dumps(absent)}")
+    if spec.data.views.second != spec.data.views.first:
+        raise StructureError("data.views.second", "must be like data.views.first: supervised training uses one view")
+    if DATASETS[spec.data.dataset].record != "class":
+        raise StructureError("data.dataset", f"{spec.data.dataset} has no class labels for supervised training")
+    if not 0 <= spec.objective.label_smoothing < 1:
+        problem = f"must be at least 0 and below 1, not {spec.objective.label_smoothing:g}"
+        raise StructureError("objective.label_smoothing", problem)
+    _check_scale(spec)
+
+
+def _check_scale(spec: Pretrain) -> None:
+    if spec.model.initial_scale <= 0:
+        raise StructureError("model.initial_scale", f"must be above 0, not {spec.model.initial_scale}")
+
+
+def _check_bounds(objective: Objective) -> None:
+    """Check the settings of a user's own method against the bounds in its file."""
+    bounds = objective.method.bounds if objective.method else {}
+    for name, value in objective.settings.items():
+        if name in bounds:
+            low, high = limits(bounds[name])
+            if not low <= value <= high:
+                raise StructureError(f"{SETTINGS}.{name}", f"must lie between {low:g} and {high:g}, not {value}")
+
+
+def _check_target(objective: Objective) -> None:
+    if objective.target is None:
+        raise StructureError("objective.target", "is required unless objective.name is supervised")
+    if objective.target != "ema":
+        return
+    if objective.tau_base is None:
+        raise StructureError("objective.tau_base", "is required if the target is ema")
+    if objective.tau_base == 0:
+        problem = "must be above 0; for a target that always equals the online network, set target: stop_gradient"
+        raise StructureError("objective.tau_base", problem)
+    if not 0 < objective.tau_base <= 1:
+        raise StructureError("objective.tau_base", f"must lie between 0 and 1, not {objective.tau_base}")
+
+
+def _check_optimizer(optimizer: Optimizer) -> None:
+    for name, most in (
+        ("base_lr", math.inf),
+        ("weight_decay", math.inf),
+        ("momentum", 1.0),
+        ("predictor_multiplier", math.inf),
+        ("projector_multiplier", math.inf),
+    ):
+        within(getattr(optimizer, name), most, f"optimizer.{name}")
+    if optimizer.name == "adam" and optimizer.momentum == 1.0:
+        raise StructureError("optimizer.momentum", "must be below 1 for adam, which divides by 1 - momentum")
+    if optimizer.name == "sgd" and optimizer.momentum == 0:
+        raise StructureError("optimizer.momentum", "must be above 0 for sgd, which uses Nesterov momentum")
+    if (optimizer.name == "lars") != (optimizer.trust is not None):
+        raise StructureError("optimizer.trust", "must be a number for lars, and null for sgd and adam")
+
+
+def _check_schedule(schedule: Schedule) -> None:
+    for name in ("epochs", "update_batch", "statistics_batch"):
+        if getattr(schedule, name) < 1:
+            raise StructureError(f"schedule.{name}", f"must be at least 1, not {getattr(schedule, name)}")
+    if schedule.statistics_batch < 2:
+        raise StructureError("schedule.statistics_batch", "must be at least 2: one image has no batch statistics")
+    if schedule.update_batch % schedule.statistics_batch:
+        problem = f"{schedule.statistics_batch} does not divide the update batch of {schedule.update_batch}"
+        raise StructureError("schedule.statistics_batch", problem)
+    if not 0 <= schedule.warmup_epochs <= schedule.epochs:
+        problem = f"must lie between 0 and the {schedule.epochs} epochs, not {schedule.warmup_epochs}"
+        raise StructureError("schedule.warmup_epochs", f"{problem}; set it together with schedule.epochs")
+
+
+_LACKING: dict[RecordType, str] = {
+    "class": "no class labels",
+    "mask": "no masks",
+    "boxes": "no boxes",
+    "depth": "no depth maps",
+}
+
+
+def check_labelled(dataset: str, wanted: RecordType | None = None) -> None:
+    """Raise an error if a dataset lacks the labels that an evaluation needs; by default, these are classes."""
+    record = DATASETS[dataset].record
+    if record not in ((wanted,) if wanted else ("class", "labels")):
+        lacking = _LACKING[wanted] if wanted else "no class labels"
+        raise StructureError("data.dataset", f"{dataset} has {lacking}; its record type is {record}")
+
+
+def check_statistics(batch: int) -> None:
+    if batch < 2:
+        raise StructureError("batch", f"must be at least 2, not {batch}: one image has no batch statistics")
+
+
+def check_updates(spec: Any) -> None:
+    """Check the settings of a training whose length is given in updates; raise an error if one is invalid."""
+    check_at_least_1(spec, "steps", "batch")
+    if not 0 < spec.momentum < 1:
+        raise StructureError("momentum", f"must lie between 0 and 1, not {spec.momentum}")
+    within(spec.weight_decay, math.inf, "weight_decay")
+
+
+def check_drops(drops: Sequence[float]) -> None:
+    if list(drops) != sorted(set(drops)) or not all(0 < drop < 1 for drop in drops):
+        problem = f"must be distinct fractions of the steps between 0 and 1 in ascending order, not {list(drops)}"
+        raise StructureError("drops", problem)
+
+
+def check_at_least_1(spec: Any, *names: str) -> None:
+    for name in names:
+        if getattr(spec, name) < 1:
+            raise StructureError(name, f"must be at least 1, not {getattr(spec, name)}")
+
+
+def check_tried(name: str, values: Sequence[float], least: float | None = None) -> None:
+    """Check a list of hyperparameter values to try; each value must be at least `least`, or by default above 0."""
+    high_enough = all(value > 0 if least is None else value >= least for value in values)
+    if not values or len(set(values)) < len(values) or not high_enough:
+        each = "above 0" if least is None else f"at least {least:g}"
+        raise StructureError(name, f"must list one or more distinct values, each {each}, not {list(values)}")
+
+
+def check_range(name: str, ends: tuple[float, float]) -> None:
+    low, high = ends
+    if not 0 < low <= high:
+        raise StructureError(name, f"must be a range above 0, not {low} to {high}")
+
+
+def check_rate(rate: float) -> None:
+    if rate <= 0:
+        raise StructureError("learning_rate", f"must be above 0, not {rate}")

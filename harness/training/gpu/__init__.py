@@ -1,1 +1,0 @@
-"""Make training updates faster on a GPU, and check that the faster updates give the same results."""

@@ -1,0 +1,73 @@
+"""Define the precisions in which a run can compute, and apply the torch settings that each of them needs.
+
+float32    everything is computed in single precision
+tf32       a GPU's tensor cores compute matrix products and convolutions, for which they read 10 bits of the mantissa
+bfloat16   networks compute in bfloat16; parameters, optimizer, target, statistics and losses are float32
+float64    everything is computed in double precision, for tests of correctness
+"""
+
+from __future__ import annotations
+
+import ctypes
+from contextlib import AbstractContextManager, nullcontext
+
+import torch
+from torch import Tensor, nn
+
+from harness.core.devices import computes_bfloat16
+from harness.core.errors import ConfigError
+from harness.specs.base import Spec
+from harness.specs.pretraining import Precision
+
+M_TRIM_THRESHOLD, M_MMAP_MAX = -1, -4  # the values of these constants in the C header malloc.h
+
+
+def parameters_type(precision: Precision) -> torch.dtype:
+    """Return the dtype of a network's parameters, which is also used for all computations outside the networks."""
+    return torch.float64 if precision == "float64" else torch.float32
+
+
+def networks_precision(precision: Precision, device: torch.device) -> AbstractContextManager[object]:
+    """Return a context in which networks compute in the given precision.
+
+    The backward pass uses the same precision as the forward pass.
+    """
+    return torch.autocast(device.type, torch.bfloat16) if precision == "bfloat16" else nullcontext()
+
+
+def said_of(network: nn.Module, view: Tensor, precision: Precision) -> Tensor:
+    """Return a network's output for a batch of images, computed in `precision` and converted to the images' dtype."""
+    with networks_precision(precision, view.device):
+        said: Tensor = network(view)
+    return said.to(view.dtype)
+
+
+def precision_of(spec: Spec) -> Precision:
+    """Return the precision of a run; if its spec has no such setting, the precision is float32."""
+    return getattr(spec, "precision", "float32")
+
+
+def prepare_device(precision: Precision, device: torch.device) -> None:
+    """Apply the torch settings for a precision to the whole process.
+
+    Raise ConfigError if the device does not support the precision.
+    """
+    if precision == "bfloat16" and not computes_bfloat16(device):
+        raise ConfigError(f"{device}: this GPU does not support bfloat16; set `precision: float32` for this run")
+    torch.backends.cuda.matmul.allow_tf32 = precision == "tf32"
+    torch.backends.cudnn.allow_tf32 = precision == "tf32"
+    # search for the fastest kernels once, which is worthwhile because all batches have the same size
+    torch.backends.cudnn.benchmark = True
+    if device.type == "cpu":
+        _keep_freed_memory()
+
+
+def _keep_freed_memory() -> None:
+    """Make the C library keep memory that was freed, because every update needs the same amount of memory again.
+
+    Getting new memory from the operating system takes at least a twentieth of the time of an update. C libraries
+    without `mallopt` are left unchanged.
+    """
+    if switch := getattr(ctypes.CDLL(None), "mallopt", None):
+        switch(M_MMAP_MAX, 0)
+        switch(M_TRIM_THRESHOLD, 2**31 - 1)

@@ -1,0 +1,411 @@
+"""Test how the YAML file of a table defines its runs, including grids, shared runs, and changes made by a profile."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import UNTRAINED, declared_cells, expand
+from harness.config.members import Expansion
+from harness.config.profile import read_profile
+from harness.core.errors import ConfigError
+from harness.specs.linear import Linear
+from harness.specs.logistic import Logistic
+from harness.specs.pretraining import Pretrain, RandomEncoder
+from tests.support import CHECKOUT
+
+Edit = Callable[[str, str, str], None]
+Write = Callable[[str], None]
+RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").glob("*.yaml"))
+
+
+def _subjects(expansion: Expansion) -> dict[str, Pretrain]:
+    return {m.cell: m.subject for m in expansion.members if m.seed == 0 and isinstance(m.subject, Pretrain)}
+
+
+def test_the_baseline_has_the_values_of_the_paper() -> None:
+    """Check every value of the paper's 300-epoch baseline (its appendices A to C and Table 6)."""
+    byol = _subjects(expand("5b", "imagenet", 1, "byol"))["byol"]
+    assert (byol.data.dataset, byol.data.split, byol.data.image_size) == ("imagenet", "train+valid", 224)
+    assert (byol.model.encoder, byol.model.width) == ("resnet50", 1)
+    assert byol.model.projector == byol.model.predictor == (4096, 256)
+    assert (byol.objective.target, byol.objective.tau_base, byol.objective.beta) == ("ema", 0.99, 0.0)
+    assert (byol.optimizer.base_lr, byol.optimizer.weight_decay, byol.optimizer.momentum) == (0.3, 1e-6, 0.9)
+    assert (byol.schedule.epochs, byol.schedule.warmup_epochs, byol.schedule.update_batch) == (300, 10, 4096)
+    first, second = byol.data.views.first, byol.data.views.second
+    assert (first.blur, first.solarize, second.blur, second.solarize) == (1.0, 0.0, 0.1, 0.2)
+    for view in (first, second):
+        assert (view.crop_area, view.flip, view.blur_sigma) == ((0.08, 1.0), 0.5, (0.1, 2.0))
+        assert (view.jitter, view.grayscale) == (0.8, 0.2)
+        assert (view.brightness, view.contrast, view.saturation, view.hue) == (0.4, 0.4, 0.2, 0.1)
+
+
+def test_the_supervised_recipe_has_the_values_of_the_paper() -> None:
+    """Check the values that Appendix D.2 of the paper gives for the supervised baselines of Table 9."""
+    run = _subjects(expand("extras", "imagenet", 1, "supervised"))["supervised"]
+    assert (run.objective.name, run.objective.label_smoothing, run.optimizer.name) == ("supervised", 0.1, "sgd")
+    assert (run.optimizer.momentum, run.optimizer.weight_decay, run.optimizer.base_lr) == (0.9, 1e-4, 0.1)
+    assert (run.schedule.epochs, run.schedule.warmup_epochs, run.schedule.decay) == (200, 5, "cosine")
+    assert (run.schedule.update_batch, run.data.split) == (1024, "train+valid")
+    view = run.data.views.first
+    assert (view.crop_area, view.flip, view.jitter, view.grayscale) == ((0.08, 1.0), 0.5, 0.0, 0.0)
+    assert (view.blur, view.solarize) == (0.0, 0.0)
+
+
+def test_large_supervised_baselines_have_randaugment() -> None:
+    """Check that Table 9's large supervised baselines differ from the smallest only in network and RandAugment.
+
+    According to Appendix C.2 of the paper, all large baselines use RandAugment.
+    """
+    cells = _subjects(expand("9", "imagenet", 1))
+    smallest = cells["supervised_50x1"]
+    assert smallest == _subjects(expand("extras", "imagenet", 1, "supervised"))["supervised"]
+    for name, run in cells.items():
+        if name.startswith("supervised") and run != smallest:
+            view = run.data.views.first
+            assert (view.operations, view.magnitude) == (2, 9)
+            assert replace(view, operations=0, magnitude=0) == smallest.data.views.first
+            assert replace(run, model=smallest.model, data=smallest.data) == smallest
+
+
+def test_the_imagenette_profile_has_the_settings_of_the_release(table: Write) -> None:
+    """Check that profile imagenette has the settings of DeepMind's small example, whose README reports 92.3 top-1."""
+    table("  - {id: only, recipe: byol_r50_1000ep}\n")
+    run = _subjects(expand("5b", "imagenette", 1))["only"]
+    assert (run.data.dataset, run.data.image_size, run.data.split) == ("imagenette", 128, "train+valid")
+    assert (run.model.encoder, run.model.projector) == ("resnet18", (4096, 256))
+    assert (run.schedule.epochs, run.schedule.update_batch, run.schedule.statistics_batch) == (1000, 256, 256)
+    assert (run.optimizer.base_lr, run.optimizer.weight_decay) == (2.0, 1e-6)
+    assert run.objective.tau_base == 0.996
+
+
+def test_a_profile_extends_another() -> None:
+    """Check that `cpu-evening` has its own values first, then those of `gpu-day`, then those of `cifar10`."""
+    runs = {name: _subjects(expand("5b", name, 1, "byol"))["byol"] for name in ("cpu-evening", "gpu-day", "cifar10")}
+    small, usual, large = runs.values()
+    assert [run.model.encoder for run in runs.values()] == ["resnet_tiny", "resnet18_cifar", "resnet18"]
+    assert [run.data.image_size for run in runs.values()] == [32, 32, 96]
+    assert small.optimizer == usual.optimizer == large.optimizer
+    raft = [_subjects(expand("raft1", name, 1, "byol"))["byol"] for name in ("gpu-day", "cifar10")]
+    assert [run.schedule.epochs for run in raft] == [150, 300], "its own general rules precede special ones of its base"
+
+
+def test_conversions_of_the_laptop_profile() -> None:
+    """Check the values that the laptop profile computes from the paper's values, for every kind of conversion."""
+    byol = _subjects(expand("5b", "laptop", 1, "byol"))["byol"]
+    assert (byol.data.dataset, byol.data.image_size, byol.model.encoder) == ("digits", 16, "resnet_tiny")
+    assert byol.data.views.second.crop_area == (0.4, 1.0)
+    assert byol.model.projector == byol.model.predictor == (256, 16)
+    assert byol.schedule.update_batch == byol.schedule.statistics_batch == 128
+    assert (byol.schedule.epochs, byol.schedule.warmup_epochs) == (40, 2)
+    assert (byol.optimizer.base_lr, byol.optimizer.weight_decay) == (1.0, 1e-4)
+    assert byol.objective.tau_base == 0.95
+    assert byol.data.stand_in
+    assert byol.optimizer.momentum == 0.9, "a setting without a conversion keeps the paper's value"
+
+
+def test_conversions_preserve_the_ratio_to_the_recipe(table: Write) -> None:
+    """Check that a cell that halves its recipe's learning rate also halves the learning rate that a profile sets."""
+    table(
+        "  - {id: lr, set: {optimizer.base_lr: 0.15}}\n"
+        "  - {id: wd, set: {optimizer.weight_decay: 0}}\n"
+        "  - {id: tau, set: {objective.tau_base: 0.999}}\n"
+        "  - {id: batch, set: {schedule.update_batch: 4096, schedule.statistics_batch: 256}}\n"
+        "  - {id: smallest, set: {schedule.statistics_batch: 64}}\n"
+        "  - {id: heads, set: {model.projector: [2048, 64], model.predictor: [64]}}\n"
+    )
+    cells = _subjects(expand("5b", "laptop"))
+    assert cells["lr"].optimizer.base_lr == 0.5
+    assert cells["wd"].optimizer.weight_decay == 0.0
+    assert cells["tau"].objective.tau_base == 0.995
+    assert (cells["batch"].schedule.update_batch, cells["batch"].schedule.statistics_batch) == (128, 8)
+    assert cells["smallest"].schedule.statistics_batch == 4, "the value is at least `floor`"
+    assert cells["heads"].model.projector == (128, 8)
+    assert cells["heads"].model.predictor == (8,)
+
+
+def test_a_value_of_0_stays_0(table: Write) -> None:
+    """Check that a profile keeps a recipe's weight decay of 0.
+
+    If a cell replaces a recipe's 0 by another weight decay, an error is raised, because their ratio is undefined.
+    """
+    table("  - {id: raft, recipe: raft_r18_300ep, set: {}}\n")
+    assert _subjects(expand("5b", "laptop"))["raft"].optimizer.weight_decay == 0.0
+    table("  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.weight_decay: 1.0e-6}}\n")
+    with pytest.raises(ConfigError, match=r"laptop.yaml:\d+: .*relative requires a recipe value that is not 0.0"):
+        expand("5b", "laptop")
+
+
+def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
+    """Check that a profile's rules for a single recipe take precedence over its rules for all recipes."""
+    table("  - {id: byol, set: {}}\n  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.base_lr: 6.0e-4}}\n")
+    cells = _subjects(expand("5b", "laptop"))
+    assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-3)
+    assert (cells["raft"].schedule.update_batch, cells["raft"].schedule.epochs) == (64, 40)
+    assert cells["raft"].model.projector == (128, 32)
+    assert expand("raft1", "laptop", 1, "byol").members[0].evaluation.learning_rates == (5e-3,)
+    assert expand("5b", "laptop", 1, "byol").members[0].evaluation.learning_rates == (0.4, 0.3, 0.2, 0.1, 0.05)
+
+
+def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> None:
+    """Check that a rule in a profile applies only to cells that meet every part of the rule's condition `when`."""
+    table(
+        "  - {id: mlp, set: {}}\n"
+        "  - {id: linear, set: {model.predictor: [256]}}\n"
+        "  - {id: longer, set: {model.predictor: [256], schedule.epochs: 1000}}\n"
+    )
+    shorter = "{factor: 0.5, floor: 0, when: {model.predictor: [256], schedule.epochs: 300}}"
+    edit("profiles/laptop.yaml", "{table: {10: 2, 0: 0}}", shorter)
+    cells = _subjects(expand("5b", "laptop"))
+    assert {name: cell.schedule.warmup_epochs for name, cell in cells.items()} == {"mlp": 10, "linear": 5, "longer": 10}
+
+
+def test_the_general_conversion_applies_if_the_recipe_s_own_does_not(tuned_profile: str) -> None:
+    """Check that a profile's rule for all recipes applies if the condition of its rule for one recipe is not met."""
+    cells = _subjects(expand("raft1", tuned_profile))
+    assert {cells[name].objective.tau_base for name in ("byol_np", "raft_np", "byol_prime_np")} == {0.5}
+    assert {cells[name].objective.tau_base for name in ("byol", "raft", "byol_lp")} == {0.98}
+
+
+@pytest.mark.parametrize("profile", profile_names())
+def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
+    """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared."""
+    parsed, _ = read_profile(profile)
+    assert not [key for maps in (parsed.section("pretrain"), *parsed.own.values()) for key in maps if maps[key].when]
+
+
+def test_a_cell_can_set_optional_fields(table: Write) -> None:
+    """Check that a cell can set optional fields that its recipe does not name."""
+    table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
+    member = expand("5b", "laptop", 1, "only").members[0]
+    assert isinstance(member.subject, Pretrain)
+    assert (member.subject.objective.normalization, member.subject.schedule.decay) == ("none", "none")
+    assert member.evaluation.optimizer == "adam"
+
+
+@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:
+    """Check that every profile can convert every recipe, including recipes that no table uses yet."""
+    table(f"  - {{id: only, recipe: {recipe}, set: {{}}}}\n")
+    assert _subjects(expand("5b", profile))["only"].optimizer.base_lr > 0
+
+
+def test_null_values_are_not_converted(table: Write) -> None:
+    """Check that profiles leave settings that are null unchanged, such as tau without a moving-average target."""
+    table("  - {id: only, set: {objective.target: online, objective.tau_base: null}}\n")
+    assert _subjects(expand("5b", "laptop"))["only"].objective.tau_base is None
+
+
+def test_grid(table: Write) -> None:
+    """Check the order, the ids and the values of the cells that a grid produces."""
+    table(
+        '  - {id: "b{beta}_t{temperature}", set: {objective.predictor: false},'
+        " grid: {objective.beta: [0.5, 1.0], objective.temperature: [0.1, 0.3]}}\n"
+    )
+    expansion = expand("5b", "imagenet")
+    assert expansion.cells == declared_cells("5b") == ("b0.5_t0.1", "b0.5_t0.3", "b1.0_t0.1", "b1.0_t0.3")
+    objective = _subjects(expansion)["b0.5_t0.3"].objective
+    assert (objective.beta, objective.temperature, objective.predictor) == (0.5, 0.3, False)
+
+
+@pytest.mark.parametrize(
+    ("cell", "problem"),
+    [
+        ('{id: "x_{tau}", grid: {objective.beta: [0.0]}}', "id 'x_{tau}' refers to 'tau', which is not in its grid"),
+        ('{id: "x_{beta.no}", grid: {objective.beta: [0.0]}}', "which is not in its grid"),
+        ("{id: x, grid: {objective.beta: []}}", "grid: objective.beta: has no values"),
+        (
+            "{id: x, set: {objective.beta: 0.0}, grid: {objective.beta: [0.0]}}",
+            "grid: objective.beta: is also in `set`",
+        ),
+        ("{id: x, grid: {schedule.epochs: [100, 300]}}", "cell id 'x' is already used at"),
+    ],
+)
+def test_invalid_grids(table: Write, cell: str, problem: str) -> None:
+    """Check that a grid is refused if its cells would have the same id, or if it has no cells."""
+    table(f"  - {cell}\n")
+    with pytest.raises(ConfigError) as caught:
+        expand("5b", "imagenet")
+    assert str(caught.value).startswith("experiments/tables/table5b.yaml:7: ")
+    assert problem in str(caught.value)
+
+
+def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> None:
+    """Check that two cells that differ only in their evaluation share one pretraining."""
+    table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
+    expansion = expand("5b", "imagenet", 1)
+    a, b = expansion.members
+    assert a.subject_key == b.subject_key
+    assert (a.evaluation.epochs, b.evaluation.epochs) == (80, 90)
+    assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "linear", "linear"]
+
+
+def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
+    """Check that a cell can use another evaluation than the rest of its table, as in Table 13."""
+    table("  - {id: a}\n  - {id: b, evaluation: linear_places365, evaluate: {epochs: 90}}\n")
+    a, b = (member.evaluation for member in expand("5b", "imagenet", 1).members)
+    assert isinstance(a, Linear)
+    assert isinstance(b, Linear)
+    assert a.subject == b.subject
+    assert (a.evaluation, a.data.dataset, a.epochs) == ("linear_imagenet", "imagenet", 80)
+    assert (b.evaluation, b.data.dataset, b.epochs) == ("linear_places365", "places365", 90)
+
+
+def test_a_cell_without_an_evaluation(table: Write) -> None:
+    """Check that a cell with `evaluation: none` has no evaluation and shows the accuracy that its training reports."""
+    table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
+    expansion = expand("5b", "imagenet", 1)
+    byol, supervised = expansion.members
+    assert supervised.evaluation == supervised.subject
+    assert supervised.evaluation_key == supervised.subject_key
+    assert supervised.at_paper_scale
+    assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "pretrain", "linear"]
+    assert list(expansion.runs()) == [byol.subject_key, supervised.subject_key, byol.evaluation_key]
+
+
+@pytest.mark.parametrize(
+    ("cell", "problem"),
+    [
+        ("{id: x, untrained: true, evaluation: none}", "requires a trained encoder; name an evaluation"),
+        ("{id: x, evaluation: none, evaluate: {epochs: 1}}", "has no settings"),
+    ],
+)
+def test_cells_that_need_an_evaluation(table: Write, cell: str, problem: str) -> None:
+    """Check that `evaluation: none` is refused for untrained encoders and for cells that change evaluation settings."""
+    table(f"  - {cell}\n")
+    with pytest.raises(ConfigError) as caught:
+        expand("5b", "imagenet")
+    assert str(caught.value) == f"experiments/tables/table5b.yaml:7: cell 'x': evaluation 'none' {problem}"
+
+
+def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
+    """Check that Table 7's linear evaluation adds pretraining's augmentations to the evaluation's crop and flip."""
+    table("  - {id: plain}\n  - {id: changed, evaluate: {data.view: byol.first}}\n")
+    for profile, crop, flip in (("imagenet", (0.08, 1.0), 0.5), ("laptop", (0.4, 1.0), 0.0)):
+        plain, changed = (member.evaluation for member in expand("5b", profile, 1).members[:2])
+        subject = _subjects(expand("5b", profile, 1))["plain"]
+        assert isinstance(plain, Linear)
+        assert isinstance(changed, Linear)
+        assert plain.data.view is None
+        assert changed.data.view == replace(subject.data.views.first, crop_area=crop, flip=flip)
+        assert (changed.data.crop_area, changed.data.flip) == (crop, flip)
+
+
+@pytest.mark.parametrize("view", ["byol", "byol.third"])
+def test_an_evaluation_must_name_one_of_the_two_views(table: Write, view: str) -> None:
+    """Check that `data.view` must name one of the two views of pretraining."""
+    table(f"  - {{id: x, evaluate: {{data.view: {view}}}}}\n")
+    with pytest.raises(ConfigError, match=r"table5b.yaml:7: data.view: .* byol.first or byol.second"):
+        expand("5b", "imagenet")
+
+
+def test_a_cell_can_change_its_views(table: Write) -> None:
+    """Check that a cell can take its augmentations from a file, and change the probability of one of them."""
+    table("  - {id: a, set: {data.views: byol, data.views.second.blur: 0.5}}\n")
+    views = _subjects(expand("5b", "imagenet"))["a"].data.views
+    assert (views.first.blur, views.second.blur) == (1.0, 0.5)
+
+
+def test_seeds_and_one_cell() -> None:
+    """Check that SEEDS and CELL select runs without changing their keys."""
+    full = expand("5b", "laptop")
+    few = expand("5b", "laptop", 2, "simclr")
+    assert few.seeds == (0, 1)
+    assert few.cells == ("simclr",)
+    assert [m for m in full.members if m.cell == "simclr" and m.seed < 2] == list(few.members)
+    assert all(member.evaluation.subject == member.subject_key for member in full.members)
+
+
+def test_the_untrained_encoder() -> None:
+    """Check that a profile can add a cell for the untrained encoder, which has evaluations but no training."""
+    full = expand("5b", "laptop")
+    rows = [member for member in full.members if member.cell == UNTRAINED]
+    assert full.cells[-1] == UNTRAINED
+    assert [member.seed for member in rows] == [0, 1, 2]
+    assert all(isinstance(member.subject, RandomEncoder) for member in rows)
+    assert not {member.subject_key for member in rows} & full.runs().keys()
+    assert UNTRAINED not in expand("5b", "imagenet").cells
+    assert UNTRAINED not in declared_cells("5b")
+
+
+def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
+    """Check that a profile adds no untrained encoder to a table that declares untrained encoders itself."""
+    table("  - {id: rand, untrained: true}\n  - {id: small, recipe: raft_r18_300ep, untrained: true}\n")
+    for profile in ("laptop", "imagenet"):
+        expansion = expand("5b", profile, 2)
+        assert expansion.cells == ("rand", "small")
+        assert [spec.kind for spec in expansion.runs().values()] == ["linear"] * len(expansion.runs())
+    encoders = [member.subject for member in expansion.members]
+    assert encoders == [
+        RandomEncoder(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
+        for encoder in ("resnet50", "resnet18")
+        for seed in (0, 1)
+    ]
+
+
+@pytest.mark.parametrize("change", ["set: {objective.beta: 0.0}", "grid: {objective.beta: [0.0]}"])
+def test_an_untrained_encoder_has_no_settings(table: Write, change: str) -> None:
+    """Check that a cell with an untrained encoder cannot change training settings, which would have no effect."""
+    table(f"  - {{id: x, untrained: true, {change}}}\n")
+    with pytest.raises(ConfigError, match=r"table5b.yaml:7: an untrained encoder has no settings; name another recipe"):
+        expand("5b", "laptop")
+
+
+def test_tables_are_in_the_order_of_the_paper(edit: Callable[[str, str, str], None]) -> None:
+    """Check that tables are listed in the order of the paper, so that 5b comes before 14a."""
+    for table in Path("experiments/tables").iterdir():
+        table.unlink()
+    for name in ("raft1", "14a", "10", "5b", "extras", "5a"):
+        Path(f"experiments/tables/table{name}.yaml").touch()
+    assert table_ids() == ["5a", "5b", "10", "14a", "extras", "raft1"]
+
+
+@pytest.mark.parametrize(
+    ("table", "profile", "cells"), [("5b", "imagenet", 8), ("5b", "cifar10", 0), ("raft1", "cifar10", 14)]
+)
+def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
+    """Check that a cell counts as being at the paper's scale only if the profile changes none of its settings."""
+    members = expand(table, profile).members
+    assert len({m.cell for m in members if m.at_paper_scale and m.cell != UNTRAINED}) == cells
+
+
+def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
+    """Check that grid keys that begin with `evaluate.` change the evaluation, and all other keys the training."""
+    table(
+        """  - id: "{dataset}_{tau_base}"
+    evaluation: transfer_linear
+    grid: {evaluate.data.dataset: [dtd, pets], objective.tau_base: [0.9, 0.99]}
+"""
+    )
+    found = expand("5b", "imagenet", 1)
+    assert found.cells == ("dtd_0.9", "dtd_0.99", "pets_0.9", "pets_0.99")
+    for member in found.members:
+        assert isinstance(member.subject, Pretrain)
+        assert isinstance(member.evaluation, Logistic)
+        assert member.cell == f"{member.evaluation.data.dataset}_{member.subject.objective.tau_base}"
+
+
+@pytest.mark.parametrize(
+    ("cell", "message"),
+    [
+        (
+            "grid: {evaluate.data.dataset: [dtd]}, evaluate: {data.dataset: pets}",
+            "grid: evaluate.data.dataset: is also in `evaluate`",
+        ),
+        ("grid: {evaluate.data.dataset: []}", "grid: evaluate.data.dataset: has no values"),
+        ("grid: {evaluate.data.dataset: [dtt]}", "data.dataset: unknown dataset 'dtt'; did you mean 'dtd'?"),
+        ("grid: {evaluate.data.epochs: [3]}", "data.epochs: unknown key 'epochs'"),
+        ("untrained: true, grid: {model.width: [1, 2]}", "an untrained encoder has no settings"),
+    ],
+)
+def test_invalid_grids_of_evaluations(table: Callable[[str], None], cell: str, message: str) -> None:
+    """Check that mistakes in a grid of evaluations are reported with file, line and key."""
+    table(f"  - {{id: only, evaluation: transfer_linear, {cell}}}\n")
+    with pytest.raises(ConfigError, match=rf"table5b\.yaml:7: .*{re.escape(message)}"):
+        expand("5b", "imagenet")

@@ -1,0 +1,267 @@
+"""Test that a mistake in experiments/ is reported in one sentence with file, line, key and, if possible, the remedy."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+import harness
+from harness.config.declarations import output_root, project_root
+from harness.config.expand import expand
+from harness.core.errors import ConfigError
+from tests.support import CHECKOUT
+
+Edit = Callable[[str, str, str], None]
+
+RECIPE = "recipes/byol_r50_300ep.yaml"
+TABLE = "tables/table5b.yaml"
+LAPTOP = "profiles/laptop.yaml"
+LINEAR = "evaluations/linear_imagenet.yaml"
+VIEWS = "views/byol.yaml"
+
+# For each mistake: the file, the text to replace, the replacement, and the expected part of the error message.
+MISTAKES: dict[str, tuple[str, ...]] = {
+    "misspelt key": (RECIPE, "weight_decay:", "weight_decya:", "optimizer.weight_decya", "did you mean 'weight_decay'"),
+    "misspelt section": (RECIPE, "data: {", "date: {", "date", "did you mean 'data'"),
+    "missing key": (RECIPE, ", trust: 1.0e-3", "", "optimizer.trust"),
+    "number as text in a recipe": (RECIPE, "1.0e-6", "1e-6", "optimizer.weight_decay", "write 1.0e-06"),
+    "number as text in an evaluation": (LINEAR, "0.05]", "5e-2]", "learning_rates[4]", "write 0.05"),
+    "number as text in a view": (VIEWS, "blur: 0.1", "blur: 1e-1", "data.views.second.blur", "write 0.1"),
+    "whole number as text": (RECIPE, "epochs: 300", "epochs: 3e2", "schedule.epochs", "write 300"),
+    "no number": (RECIPE, "base_lr: 0.3", "base_lr: .nan", "optimizer.base_lr"),
+    "no choice": (RECIPE, "target: ema", "target: EMA", "objective.target"),
+    "unknown views": (RECIPE, "views: byol", "views: boyl", "did you mean 'byol'"),
+    "unknown dataset": (RECIPE, "dataset: imagenet", "dataset: imagnet", "data.dataset", "did you mean 'imagenet'"),
+    "fact of the dataset": (RECIPE, "split: train+valid", "split: train+valid, store: raw", "data.store"),
+    "predictor of another width": (RECIPE, "predictor: [4096, 256]", "predictor: [4096, 128]", "model.predictor"),
+    "no predictor": (RECIPE, "predictor: [4096, 256]", "predictor: null", "model.predictor"),
+    "no layer": (RECIPE, "projector: [4096, 256]", "projector: []", "model.projector"),
+    "trust of another optimizer": (RECIPE, "name: lars", "name: sgd", "optimizer.trust"),
+    "statistics batch": (RECIPE, "statistics_batch: 4096", "statistics_batch: 96", "schedule.statistics_batch"),
+    "warm-up": (RECIPE, "warmup_epochs: 10", "warmup_epochs: 301", "schedule.warmup_epochs"),
+    "probability": (VIEWS, "solarize: 0.2", "solarize: 20", "data.views.second.solarize"),
+    "range": (
+        VIEWS,
+        "blur: 0.1\n  blur_sigma: [0.1, 2.0]",
+        "blur: 0.1\n  blur_sigma: [2.0, 0.1]",
+        "data.views.second.blur_sigma",
+    ),
+    "three operations": (VIEWS, "solarize: 0.2", "solarize: 0.2\n  operations: 3", "data.views.second.operations"),
+    "no learning rate": (LINEAR, "[0.4, 0.3, 0.2, 0.1, 0.05]", "[]", "learning_rates"),
+    "no epoch of an evaluation": (LINEAR, "epochs: 80", "epochs: 0", "epochs"),
+    "encoder of a width that is none": (RECIPE, "width: 1", "width: 5", "model.width"),
+    "clip of nothing": (LINEAR, "batch: 1024", "batch: 1024\nlogit_clip: 0", "logit_clip"),
+    "penalty below nothing": (LINEAR, "batch: 1024", "batch: 1024\nlogit_penalty: -1.0", "logit_penalty"),
+    "unknown recipe": (TABLE, "byol_r50_300ep", "byol_r50_30ep", "did you mean 'byol_r50_300ep'"),
+    "unknown evaluation": (
+        TABLE,
+        "evaluate: linear_imagenet",
+        "evaluate: linear_imagnet",
+        "did you mean 'linear_imagenet'",
+    ),
+    "misspelt key of a cell": (TABLE, "id: byol, set", "id: byol, sets", "cells[0].sets", "did you mean 'set'"),
+    "setting of the evaluation in set": (
+        TABLE,
+        "id: byol, set: {}",
+        "id: byol, set: {evaluate.epochs: 3}",
+        "evaluate.epochs",
+        "unknown key 'evaluate'",
+    ),
+    "cell id twice": (TABLE, "id: simclr", "id: byol", "cell id 'byol' is already used"),
+    "reserved cell id": (TABLE, "id: simclr", "id: untrained", "cell id 'untrained' is reserved"),
+    "cell id that no tag can hold": (TABLE, "id: simclr", 'id: "sim:clr"', "cell id 'sim:clr' may contain only"),
+    "profile that extends itself": (
+        LAPTOP,
+        "machine: cpu",
+        "machine: cpu\nextends: laptop",
+        "extends",
+        "extend itself",
+    ),
+    "no seeds": (TABLE, "[0, 1, 2]", "[]", "seeds"),
+    "seed twice": (TABLE, "[0, 1, 2]", "[0, 1, 1]", "seeds"),
+    "another table": (TABLE, 'table: "5b"', 'table: "5a"', "table"),
+    "map of an unknown key": (LAPTOP, "schedule.epochs: {table", "schedule.epoch: {table", "schedule.epoch"),
+    "map of an unknown key of evaluations": (LAPTOP, "  batch: {value: 128}", "  batches: {value: 128}", "batches"),
+    "map without the value": (LAPTOP, "{300: 40, ", "{", "schedule.epochs"),
+    "map with two meanings": (
+        LAPTOP,
+        "{complement: 5.0}",
+        "{complement: 5.0, factor: 2.0}",
+        "pretrain.objective.tau_base",
+    ),
+    "map with none": (LAPTOP, "{complement: 5.0}", "{}", "pretrain.objective.tau_base"),
+    "map of a list by a ratio": (
+        LAPTOP,
+        "model.projector: {table: {4096: 256,",
+        "model.projector: {relative: 2.0} #",
+        "model.projector",
+    ),
+    "width without an entry": (
+        LAPTOP,
+        "model.projector: {table: {4096: 256, ",
+        "model.projector: {table: {",
+        "model.projector",
+    ),
+    "own maps of nothing": (
+        LAPTOP,
+        "  raft_r18_300ep:",
+        "  raft_r18:",
+        "own.raft_r18",
+        "did you mean 'raft_r18_300ep'",
+    ),
+    "own map with none": (
+        LAPTOP,
+        "optimizer.base_lr: {relative: 1.0e-3}",
+        "optimizer.base_lr: {}",
+        "own.raft_r18_300ep.optimizer.base_lr",
+    ),
+    "condition on an unknown key": (
+        LAPTOP,
+        "tau_base: {complement: 5.0}",
+        "tau_base: {complement: 5.0, when: {model.predicter: [256]}}",
+        "model.predicter",
+    ),
+    "condition that is no mapping": (
+        LAPTOP,
+        "tau_base: {complement: 5.0}",
+        "tau_base: {complement: 5.0, when: linear}",
+        "pretrain.objective.tau_base.when",
+    ),
+    "condition without a map": (
+        LAPTOP,
+        "tau_base: {complement: 5.0}",
+        "tau_base: {when: {model.predictor: [256]}}",
+        "pretrain.objective.tau_base",
+    ),
+    "factor of text": (LAPTOP, "objective.tau_base: {complement: 5.0}", "data.split: {factor: 2.0}", "data.split"),
+    "fraction of a pixel": (
+        LAPTOP,
+        "size: {value: 16}\n  data.views",
+        "size: {value: 16.5}\n  data.views",
+        "data.image_size",
+    ),
+}
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_mistake_in_a_file(edit: Edit, mistake: str) -> None:
+    """Check that a mistake in a file is reported in one sentence with its file, its line and the remedy."""
+    file, old, new, *named = MISTAKES[mistake]
+    before = Path("experiments", file).read_text(encoding="utf-8").partition(old)[0]
+    edit(file, old, new)
+    with pytest.raises(ConfigError) as caught:
+        expand("5b", "laptop")
+    where, line, problem = str(caught.value).split(":", 2)
+    first = before.count("\n") + 1
+    assert where == f"experiments/{file}"
+    assert first <= int(line) <= first + new.count("\n"), "the error must name the line of the mistake"
+    assert all(word in problem for word in named), problem
+    assert "\n" not in problem
+
+
+# Invalid settings of a cell. The test writes each of them to line 8 of a table's file.
+CHANGES = [
+    "objective.beta: 1",
+    "objective.temperature: 0.1",
+    "objective.beta: -1",
+    "objective.tau_base: 0.0",
+    "objective.tau_base: 1.5",
+    "objective.tau_base: null",
+    "objective.tau: 0.9",
+    "objective.beta.more: 1",
+    "objective.target: null",
+    "objective.label_smoothing: 0.1",
+    "objective: 5",
+    "optimizer.weight_decay: 1e-7",
+    "optimizer.weight_decay: -1.0",
+    "schedule.statistics_batch: 1",
+    "schedule.epochs: true",
+    "schedule.epochs: 0",
+]
+
+
+@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_mistake_in_a_cell(table: Callable[[str], None], change: str, profile: str) -> None:
+    """Check that the error for an invalid setting of a cell names the file, the line and the setting."""
+    table(f"  - id: only\n    set: {{{change}}}\n")
+    with pytest.raises(
+        ConfigError, match=rf"^experiments/tables/table5b\.yaml:8: {re.escape(change.split(':', maxsplit=1)[0])}: "
+    ):
+        expand("5b", profile)
+
+
+# Invalid settings for supervised training. The test writes each of them to line 9 of a table's file.
+UNSUPERVISED = [
+    "model.projector: [4096, 256]",
+    "model.predictor: [256]",
+    "objective.predictor: true",
+    "objective.target: ema",
+    "objective.tau_base: 0.99",
+    "objective.beta: 1.0",
+    "optimizer.predictor_multiplier: 2.0",
+    "objective.label_smoothing: 1.0",
+    "optimizer.momentum: 0",
+    "data.dataset: nyu-depth",
+    "model.initial_scale: 0.0",
+]
+
+
+@pytest.mark.parametrize("change", UNSUPERVISED)
+def test_settings_without_effect_on_supervised_training_are_refused(table: Callable[[str], None], change: str) -> None:
+    """Check that settings without effect on supervised training are refused."""
+    table(f"  - id: only\n    recipe: supervised_r50\n    set: {{{change}}}\n")
+    with pytest.raises(
+        ConfigError, match=rf"^experiments/tables/table5b\.yaml:9: {re.escape(change.split(':', maxsplit=1)[0])}: "
+    ):
+        expand("5b", "imagenet")
+
+
+def test_a_supervised_run_with_two_different_views_is_refused(table: Callable[[str], None]) -> None:
+    """Check that a supervised run with two different views is refused, since it uses only the first."""
+    table("  - {id: only, recipe: supervised_r50, set: {data.views: byol}}\n")
+    with pytest.raises(ConfigError, match=r"views/byol.yaml:\d+: data.views.second: must be like data.views.first: "):
+        expand("5b", "imagenet")
+
+
+def test_a_temperature_of_0_is_refused(table: Callable[[str], None]) -> None:
+    """Check that a temperature of 0, by which InfoNCE would divide, is refused."""
+    table("  - {id: only, set: {objective.beta: 1.0, objective.temperature: 0}}\n")
+    with pytest.raises(ConfigError, match=r"table5b.yaml:7: objective.temperature: "):
+        expand("5b", "imagenet")
+
+
+def test_unknown_names_get_a_suggestion(edit: Edit) -> None:
+    """Check the suggestions for an unknown table, profile or cell and the error for SEEDS=0."""
+    for arguments, problem in (
+        (("5b", "labtop"), "experiments/profiles: unknown profile 'labtop'; did you mean 'laptop'?"),
+        (("5bb", "laptop"), "experiments/tables: unknown table 'table5bb'; did you mean 'table5b'?"),
+        (("5b", "laptop", None, "simclear"), "table 5b: unknown cell 'simclear'; did you mean 'simclr'?"),
+        (("5b", "laptop", 0), "SEEDS=0: must be 1 to 1000"),
+        (("5b", "laptop", 10**9), "SEEDS=1000000000: must be 1 to 1000"),
+    ):
+        with pytest.raises(ConfigError, match=f"^{re.escape(problem)}"):
+            expand(*arguments)
+
+
+def test_how_the_checkout_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a checkout is found from its subfolders, and that the code's own one only serves other folders.
+
+    Commands in other folders read the experiments beside the imported code, but write no results there.
+    """
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("HARNESS_ROOT", raising=False)
+    assert (project_root(), output_root()) == (CHECKOUT, tmp_path.resolve())
+    with monkeypatch.context() as moved:
+        moved.setattr(harness, "__file__", str(tmp_path / "harness" / "__init__.py"))
+        with pytest.raises(ConfigError, match="run in a checkout or set HARNESS_ROOT"):
+            project_root()
+    (tmp_path / "experiments" / "recipes").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "experiments")
+    assert project_root() == output_root() == tmp_path.resolve()
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "elsewhere"))
+    with pytest.raises(ConfigError, match="elsewhere contains no experiments/recipes"):
+        project_root()

@@ -1,0 +1,386 @@
+"""Test that the tables agree with each other and with the paper: shared runs, printed settings and numbers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import asdict
+from functools import cache
+from itertools import pairwise
+
+import pytest
+
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import UNTRAINED, declared_cells, expand
+from harness.config.members import Expansion
+from harness.reporting.layouts.table_layout import LabelValue, Layout, cells_of, read_layout
+from harness.reporting.tables.aggregate import build_table
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from tests.support import GOLDEN_FOLDER
+
+# For each table of the papers: the number of rows, the number of values, their sum, and the sum of the values after ±.
+# The 13th row of Table 19 is left out, because it repeats the settings of the fourth row, with the result 70.1. In the
+# RAFT paper's Table 1, a row without numbers is left out.
+PAPER = {
+    "5a": (5, 5, 229.8, 0.7),
+    "7": (12, 24, 2056.2, 0),
+    "14a": (9, 18, 1426.5, 0),
+    "14b": (6, 12, 975.2, 0.3),
+    "15a": (7, 14, 1056.3, 6.2),
+    "15b": (5, 10, 809.3, 0.7),
+    "16": (14, 28, 2181.5, 11.1),
+    "17": (28, 56, 4169.8, 3.1),
+    "18": (19, 38, 3069.8, 1),
+    "19": (12, 12, 498.1, 0),
+    "20": (4, 8, 631, 0.4),
+    "21": (6, 6, 273.71, 1.8),
+    "22": (25, 25, 669.6, 62.1),
+    "raft1": (13, 39, 685.654559, 10.53),
+    "raft3": (13, 39, 528.483514, 12.01),
+}
+
+BASELINES = {
+    "5a": "tau_0.99",
+    "5b": "byol",
+    "14a": "projector_2_predictor_2",
+    "14b": "dim_256",
+    "15a": "lr_0.3",
+    "15b": "wd_1e-06",
+    "16": "byol_4096",
+    "17": "byol_baseline",
+    "18": "byol",
+    "19": "byol",
+    "20": "l2",
+    "21": "byol",
+    "extras": "byol",
+}
+HARD_COPIES = {"5a": "stop_gradient", "19": "pred_sg_beta0", "21": "lambda_1.0", "22": "mu_1.0_lambda_1.0"}
+
+# The twelve encoders of Table 9, in two groups. Small profiles train a single encoder in place of each group.
+SIZES = (("50x1", "101x1", "152x1", "200x1"), ("50x2", "101x2", "50x3", "152x2", "200x2", "50x4", "101x3", "152x3"))
+FEW_ENCODERS = {
+    "1b": {("byol_50x2", "byol_50x4", "byol_200x2")},
+    "7": {(f"r50x4_{one}", f"r200x2_{one}") for one in ("plain", "aug", "reg", "aug_reg")},
+    "9": {
+        *(tuple(f"byol_{size}" for size in sizes) for sizes in SIZES),
+        *(tuple(f"supervised_{size}" for size in sizes if size != "50x1") for sizes in SIZES),
+    },
+    "2b": {tuple(f"byol_{size}_{part}" for size in ("50x2", "50x4", "200x2")) for part in ("1pct", "10pct")},
+    "fractions_encoders": {
+        tuple(f"byol_{size}_{part}" for size in sizes) for sizes in SIZES for part in (2, 5, 10, 20, 50, 100)
+    },
+}
+
+# The datasets of Table 3; Table 13 leaves out VOC 2007.
+TRANSFERRED = (
+    *("food101", "cifar10", "cifar100", "birdsnap", "sun397", "cars", "aircraft", "voc2007", "dtd", "pets"),
+    *("caltech101", "flowers"),
+)
+
+# Cells that are different runs in the paper, but the same run at some profile. For example, the laptop profile never
+# mirrors its images of digits, so it makes no difference to leave out the flip.
+SAME_AT = {
+    **{
+        (profile, table): same
+        for profile in ("laptop", "cifar10", "gpu-day", "cpu-evening", "imagenette")
+        for table, same in FEW_ENCODERS.items()
+    },
+    ("imagenette", "13"): {
+        ("byol_imagenet_places365", "byol_places365_places365"),
+        ("byol_imagenet_imagenet", "byol_places365_imagenet"),
+        *((f"byol_imagenet_{name}", f"byol_places365_{name}") for name in TRANSFERRED if name != "voc2007"),
+    },
+    ("laptop", "16"): {("byol_128", "byol_64"), ("simclr_128", "simclr_64")},
+    ("imagenet-node", "16"): {  # `imagenet-node` computes batch statistics over at most 512 images
+        tuple(f"{method}_{size}" for size in (4096, 2048, 1024, 512)) for method in ("byol", "simclr")
+    },
+    ("laptop", "17"): {
+        (f"{method}_{one}", f"{method}_{other}")
+        for method in ("byol", "simclr")
+        for one, other in (("baseline", "remove_flip"), ("crop_only", "crop_and_flip_only"))
+    },
+}
+
+# Runs for which the paper prints different top-1 accuracies in different tables, by table and cell.
+KNOWN_TO_DIFFER = [
+    {
+        ("5a", "stop_gradient"): 0.3,
+        ("19", "pred_sg_beta0"): 5.5,
+        ("21", "lambda_1.0"): 5.5,
+        ("22", "mu_1.0_lambda_1.0"): 3.2,
+    },
+    {("3", "linear_byol_birdsnap"): 57.2, ("13", "byol_imagenet_birdsnap"): 57.3},
+    {("3", "linear_byol_sun397"): 62.2, ("13", "byol_imagenet_sun397"): 62.6},
+    {("3", "linear_byol_cars"): 67.8, ("13", "byol_imagenet_cars"): 67.2},
+    {("3", "linear_byol_dtd"): 75.5, ("13", "byol_imagenet_dtd"): 76.5},
+    {("5b", "pred_online_beta1"): 69.1, ("19", "pred_online_beta1"): 69.0},
+    {("5b", "simclr"): 69.4, ("19", "simclr"): 69.4, ("simclr_steps", "section_5"): 69.2},
+    {("21", "lambda_2.0"): 62.8, ("22", "mu_1.0_lambda_2.0"): 60.8},
+    {("21", "lambda_10.0"): 66.6, ("22", "mu_1.0_lambda_10.0"): 66.9},
+]
+
+
+@pytest.fixture(scope="module")
+def paper_scale() -> dict[str, Expansion]:
+    """Return the runs of every table at the paper's scale with one seed."""
+    return {table: expand(table, "imagenet", 1) for table in table_ids()}
+
+
+@cache
+def _layout(table: str) -> Layout:
+    return read_layout(table, declared_cells(table))
+
+
+@cache
+def _recorded_keys(table: str) -> dict[str, dict[str, dict[str, dict[str, str]]]]:
+    """Return the recorded keys of a table's runs, by profile, cell and seed."""
+    keys: dict[str, dict[str, dict[str, dict[str, str]]]] = json.loads(
+        (GOLDEN_FOLDER / "keys" / f"table{table}.json").read_text(encoding="utf-8")
+    )
+    return keys
+
+
+def _keys(expansion: Expansion) -> dict[str, str]:
+    return {member.cell: member.subject_key for member in expansion.members}
+
+
+def _measured(expansion: Expansion) -> dict[str, str]:
+    """Return, for each cell, the key of the run that measures its accuracy: an evaluation or a supervised training."""
+    return {member.cell: member.evaluation_key for member in expansion.members}
+
+
+@pytest.mark.parametrize("table", PAPER)
+def test_the_numbers_of_the_paper_add_up(table: str) -> None:
+    """Check the paper's numbers in the table layouts for typing errors, by comparing their count and their sum."""
+    rows, count, total, spread = PAPER[table]
+    numbers = [number for cell in _layout(table).paper.values() for number in cell.values()]
+    assert len(_layout(table).paper) == rows
+    assert len(declared_cells(table)) == rows + (table == "raft1")
+    assert len(numbers) == count
+    assert sum(number.mean for number in numbers) == pytest.approx(total, rel=1e-9)
+    assert sum(number.half_range or 0 for number in numbers) == pytest.approx(spread, abs=1e-9)
+
+
+def test_the_baseline_is_one_run(paper_scale: dict[str, Expansion]) -> None:
+    """Check that thirteen tables share the run of the 300-epoch baseline, and all print the same result, 72.5."""
+    keys = {_keys(paper_scale[table])[cell] for table, cell in BASELINES.items()}
+    assert len(keys) == 1
+    holding = {table for table, expansion in paper_scale.items() if keys & set(_keys(expansion).values())}
+    assert holding == BASELINES.keys()
+    assert {_layout(table).paper[cell]["linear_imagenet.top1"].mean for table, cell in BASELINES.items()} == {72.5}
+
+
+def test_a_copied_target_is_one_run(paper_scale: dict[str, Expansion]) -> None:
+    """Check that cells with tau = 0, with a stop-gradient or with learning-rate multipliers of 1 share one run."""
+    assert len({_keys(paper_scale[table])[cell] for table, cell in HARD_COPIES.items()}) == 1
+
+
+def test_tables_that_share_a_run_print_the_same_number(paper_scale: dict[str, Expansion]) -> None:
+    """Check that the paper's top-1 of a run is the same in every table that contains the run.
+
+    The paper prints many results in more than one table. If two of our table files give different numbers for the same
+    run, one of the files usually has a wrong number or setting.
+    """
+    printed: dict[str, dict[tuple[str, str], float]] = {}
+    for table, expansion in paper_scale.items():
+        for cell, key in _measured(expansion).items():
+            for metric, number in _layout(table).paper.get(cell, {}).items():
+                if metric.endswith(".top1"):
+                    printed.setdefault(key, {})[table, cell] = number.mean
+    shared = [numbers for numbers in printed.values() if len(numbers) > 1]
+    assert len(shared) > 15
+    differing = [numbers for numbers in shared if len(set(numbers.values())) > 1]
+    in_order = [dict(sorted(numbers.items())) for numbers in differing]
+    assert sorted(in_order, key=str) == sorted((dict(sorted(one.items())) for one in KNOWN_TO_DIFFER), key=str)
+
+
+@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("table", table_ids())
+def test_the_cells_of_a_table_have_different_runs(table: str, profile: str) -> None:
+    """Check that the cells of a table have different runs at every profile, except for known cases in `SAME_AT`.
+
+    The test reads the recorded keys, because another test compares them with the keys of all runs.
+    """
+    cells: dict[str, tuple[str, ...]] = {}
+    for cell, seeds in _recorded_keys(table)[profile].items():
+        key = next(iter(seeds.values()))["evaluation"]
+        cells[key] = (*cells.get(key, ()), cell)
+    same = {names for names in cells.values() if len(names) > 1}
+    assert set(map(frozenset, same)) == set(map(frozenset, SAME_AT.get((profile, table), set())))
+
+
+TIMES = "\N{MULTIPLICATION SIGN}"
+Said = Callable[[Pretrain], object]
+SAID: dict[tuple[str, str], Said] = {
+    ("5a", "tau"): lambda s: {"constant": 1, "ema": s.objective.tau_base, "stop_gradient": 0}[s.objective.target],
+    ("1b", "architecture"): lambda s: s.model.encoder.replace("resnet", "ResNet-"),
+    ("1b", "width"): lambda s: f"{s.model.width}{TIMES}",
+    ("7", "architecture"): lambda s: f"{s.model.encoder.replace('resnet', 'ResNet-')} ({s.model.width}{TIMES})",
+    ("9", "architecture"): lambda s: s.model.encoder.replace("resnet", "ResNet-"),
+    ("9", "multiplier"): lambda s: f"{s.model.width}{TIMES}",
+    ("13", "pretraining"): lambda s: {"imagenet": "ImageNet", "places365": "Places365"}[s.data.dataset],
+    ("13", "method"): lambda s: "BYOL" if s.objective.predictor else "SimCLR",
+    ("14a", "projector"): lambda s: len(s.model.projector),
+    ("14a", "predictor"): lambda s: len(s.model.predictor or ()),
+    ("14b", "dim"): lambda s: s.model.projector[-1],
+    ("15a", "lr"): lambda s: s.optimizer.base_lr,
+    ("15b", "wd"): lambda s: s.optimizer.weight_decay,
+    ("16", "batch"): lambda s: s.schedule.statistics_batch,
+    ("18", "beta"): lambda s: s.objective.beta,
+    ("18", "temperature"): lambda s: s.objective.temperature,
+    ("19", "predictor"): lambda s: s.objective.predictor,
+    ("19", "target"): lambda s: s.objective.target.replace("ema", "moving average").replace("_", " "),
+    ("19", "beta"): lambda s: s.objective.beta,
+    ("21", "multiplier"): lambda s: s.optimizer.predictor_multiplier if s.objective.target != "ema" else None,
+    ("22", "projector"): lambda s: s.optimizer.projector_multiplier,
+    ("raft1", "cross_model"): lambda s: s.objective.cross_model,
+    ("raft1", "predictor"): lambda s: {(512, 128): "MLP", (128,): "linear", None: None}[s.model.predictor],
+    ("raft3", "cross_model"): lambda s: s.objective.cross_model,
+    ("raft3", "predictor"): lambda s: {(512, 128): "MLP", (128,): "linear", None: None}[s.model.predictor],
+    ("simclr_steps", "scaled"): lambda s: s.objective.scaled,
+    ("simclr_steps", "hidden"): lambda s: s.model.projector[0],
+    ("simclr_steps", "output"): lambda s: s.model.projector[1],
+    ("simclr_steps", "output_norm"): lambda s: s.model.output_norm,
+}
+
+
+@pytest.mark.parametrize(("table", "column"), SAID)
+def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, Expansion], table: str, column: str) -> None:
+    """Check that the settings printed in a table's row are those with which the row's network is trained."""
+    rows = _labels(table, column)
+    for member in paper_scale[table].members:
+        if isinstance(member.subject, Pretrain):
+            assert SAID[table, column](member.subject) == rows[member.cell], member.cell
+
+
+def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, Expansion]) -> None:
+    """Check that each row of Table 7 says whether its linear evaluation uses extra augmentations and regularisation."""
+    views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
+    for member in paper_scale["7"].members:
+        evaluation, subject = member.evaluation, member.subject
+        assert isinstance(evaluation, Linear)
+        assert isinstance(subject, Pretrain)
+        assert evaluation.data.view == (subject.data.views.first if views[member.cell] else None)
+        changed = (evaluation.logit_clip, evaluation.logit_penalty)
+        assert changed == ((20.0, 1e-2) if logits[member.cell] else (None, 0.0))
+
+
+TITLED: dict[str, Said] = {
+    "9": lambda s: "BYOL" if s.objective.name == "bootstrap" else "Supervised (ours)",
+    "16": lambda s: "BYOL" if s.objective.predictor else "SimCLR (repro)",
+    "17": lambda s: "BYOL" if s.objective.predictor else "SimCLR (repro)",
+    "22": lambda s: f"λ = {s.optimizer.predictor_multiplier:g}",
+}
+
+
+@pytest.mark.parametrize("table", TITLED)
+def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expansion], table: str) -> None:
+    """Check that the title above a group of table columns describes the runs in these columns."""
+    layout = _layout(table)
+    titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_of(row).items()}
+    for member in paper_scale[table].members:
+        assert isinstance(member.subject, Pretrain)
+        assert TITLED[table](member.subject) == titles[member.cell], member.cell
+
+
+@pytest.mark.parametrize(("table", "column"), [(t, c) for t in table_ids() for c in _layout(t).settings])
+def test_a_column_prints_the_field_that_it_names(paper_scale: dict[str, Expansion], table: str, column: str) -> None:
+    """Check that the settings printed in a table are those that its runs use at the paper's scale.
+
+    At smaller scales, tables print the profile's value after the paper's value, as in `(here X)`.
+    """
+    found = build_table(_layout(table), paper_scale[table], {cell: [] for cell in paper_scale[table].cells})
+    assert not [key for key in found.used if key[1] == column]
+    laptop = expand(table, "laptop", 1)
+    assert build_table(_layout(table), laptop, {cell: [] for cell in laptop.cells}).used
+
+
+def _labels(table: str, column: str) -> dict[str, LabelValue]:
+    """Return the printed values of one column of a table, by cell."""
+    said = {}
+    for row in _layout(table).rows:
+        value = row.get(column)
+        assert not isinstance(value, dict)
+        said |= dict.fromkeys(cells_of(row).values(), value)
+    return said
+
+
+def _difference(one: Pretrain, other: Pretrain) -> set[str]:
+    def flat(value: object, key: str) -> dict[str, object]:
+        if isinstance(value, dict):
+            return {k: v for name, item in value.items() for k, v in flat(item, f"{key}.{name}").items()}
+        return {key: value}
+
+    a, b = flat(asdict(one), ""), flat(asdict(other), "")
+    return {key.lstrip(".") for key in a if a[key] != b[key]}
+
+
+def test_the_steps_of_simclr(paper_scale: dict[str, Expansion]) -> None:
+    """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
+    runs = [m.subject for m in paper_scale["simclr_steps"].members if isinstance(m.subject, Pretrain)]
+    steps = [_difference(one, other) for one, other in pairwise(runs)]
+    assert steps == [{"objective.scaled"}, {"model.projector"}, {"model.projector"}, {"model.output_norm"}]
+    keys = list(_keys(paper_scale["simclr_steps"]).values())
+    assert keys[0] == _keys(paper_scale["16"])["simclr_4096"] == _keys(paper_scale["17"])["simclr_baseline"]
+    assert keys[-1] == _keys(paper_scale["5b"])["simclr"] == _keys(paper_scale["19"])["simclr"]
+
+
+def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, Expansion]) -> None:
+    """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
+    baseline = next(m.subject for m in paper_scale["5b"].members if m.cell == "byol")
+    assert isinstance(baseline, Pretrain)
+    for table, prefixes in {
+        "5a": ("objective.target", "objective.tau_base"),
+        "14a": ("model.projector", "model.predictor"),
+        "14b": ("model.projector", "model.predictor"),
+        "15a": ("optimizer.base_lr",),
+        "15b": ("optimizer.weight_decay",),
+        "16": ("schedule.statistics_batch",),
+        "17": ("data.views.",),
+        "18": ("objective.beta", "objective.temperature"),
+        "20": ("objective.normalization",),
+        "21": ("objective.target", "objective.tau_base", "optimizer.predictor_multiplier"),
+        "22": ("objective.target", "objective.tau_base", "optimizer.pr"),
+    }.items():
+        for member in paper_scale[table].members:
+            if isinstance(member.subject, Pretrain) and not member.cell.startswith("simclr"):
+                assert all(key.startswith(prefixes) for key in _difference(baseline, member.subject)), member.cell
+
+
+@pytest.mark.parametrize("profile", profile_names())
+def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
+    """Check that the values that a table compares, such as learning rates, have the paper's order at every profile."""
+    for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
+        rows = _labels(table, column)
+        runs = {m.cell: m.subject for m in expand(table, profile, 1).members if isinstance(m.subject, Pretrain)}
+        cells = sorted((cell for cell in runs if "simclr" not in cell), key=lambda cell: float(str(rows[cell])))
+        values = [float(str(SAID[table, column](runs[cell]))) for cell in cells]
+        assert values == sorted(values), table
+        equal = SAME_AT.get((profile, table), set())
+        assert len(set(values)) == len(values) - sum(len(cells) - 1 for cells in equal if cells[0] in runs) // 2
+
+
+def test_the_tables_of_raft_share_runs(paper_scale: dict[str, Expansion]) -> None:
+    """Check that Tables 1 and 3 of the RAFT paper share the runs of four rows, and the untrained encoder."""
+    one, three = _keys(paper_scale["raft1"]), _keys(paper_scale["raft3"])
+    for cell, other in (
+        ("rand_baseline", "rand_baseline"),
+        ("raft", "raft_-1.0"),
+        ("raft_lp", "raft_lp_-1.0"),
+        ("raft_np", "raft_np_-1.0"),
+        ("byol_prime_np", "byol_prime_np_1.0"),
+    ):
+        assert one[cell] == three[other]
+        metric = "linear_raft.top1"
+        assert _layout("raft1").paper[cell][metric] == _layout("raft3").paper[other][metric]
+    assert len(set(one.values()) & set(three.values())) == 5
+
+
+@pytest.mark.parametrize("profile", profile_names())
+def test_raft_s_runs_are_the_same_at_full_scale(profile: str) -> None:
+    """Check that the RAFT paper's runs are the same at all profiles that train on CIFAR-10 at full scale."""
+    expansion = expand("raft1", profile, 1)
+    assert UNTRAINED not in expansion.cells, "the table declares the untrained encoder itself"
+    same = _keys(expansion) == _keys(expand("raft1", "imagenet", 1))
+    assert same == (profile in ("imagenet", "imagenet-node", "cifar10"))

@@ -1,0 +1,56 @@
+"""Test Tables 3 and 13: the dataset and the protocol of each cell, and the runs that the tables share."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.config.declarations import profile_names
+from harness.config.expand import declared_cells, expand
+from harness.reporting.layouts.table_layout import Layout, cells_of, read_layout
+from harness.specs.choice import Choice
+from harness.specs.datasets import DATASETS
+from harness.specs.logistic import Logistic
+from harness.specs.pretraining import Pretrain, RandomEncoder
+
+
+def _layout(table: str) -> Layout:
+    return read_layout(table, declared_cells(table))
+
+
+@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("table", ["3", "13"])
+def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> None:
+    """Check that each cell uses the dataset of its column (or its stand-in), and prints the metric of this dataset."""
+    layout = _layout(table)
+    groups = {cell: group for row in layout.rows for group, cell in cells_of(row).items()}
+    transfers = [
+        (member.cell, member.evaluation.data.dataset)
+        for member in expand(table, profile).members
+        if isinstance(member.evaluation, Logistic | Choice) and member.evaluation.evaluation == "transfer"
+    ]
+    assert len(transfers) == {"3": 60, "13": 33}[table]
+    for cell, dataset in transfers:
+        assert dataset == groups[cell] + "-stand-in" * (profile == "laptop")
+        assert layout.metrics_of(groups[cell]) == (f"transfer.{DATASETS[dataset].metric}",)
+
+
+def test_the_rows_name_the_protocol_and_the_method() -> None:
+    """Check that the rows of Table 3 name the protocol and the method of their runs."""
+    rows = {cell: row for row in _layout("3").rows for cell in cells_of(row).values()}
+    for member in expand("3", "imagenet").members:
+        logistic, subject = isinstance(member.evaluation, Logistic), member.subject
+        assert rows[member.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
+        if isinstance(subject, RandomEncoder):
+            assert (rows[member.cell]["method"], subject.encoder) == ("Random init", "resnet50")
+            continue
+        assert isinstance(subject, Pretrain)
+        assert rows[member.cell]["method"] == ("BYOL" if subject.objective.predictor else "SimCLR (repro)")
+        assert (subject.schedule.epochs, subject.data.dataset) == (1000, "imagenet")
+
+
+def test_the_two_tables_share_runs() -> None:
+    """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
+    three, thirteen = ({m.cell: m.evaluation_key for m in expand(table, "imagenet").members} for table in ("3", "13"))
+    pairs = {cell: cell.replace("linear_byol", "byol_imagenet") for cell in three if cell.startswith("linear_byol")}
+    assert {cell for cell, other in pairs.items() if thirteen.get(other) != three[cell]} == {"linear_byol_voc2007"}
+    assert len(pairs) == 12

@@ -1,0 +1,46 @@
+"""Check the progress of a dataset preparation: a bar on a terminal, plain lines elsewhere."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from rich.console import Console
+
+from harness.planning import progress as room
+from harness.planning.progress import ProgressBar
+
+
+def test_without_a_terminal_there_are_occasional_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that logs get an occasional line with speed and ETA, not one per image."""
+    clock = iter(float(second) for second in range(1000))
+    monkeypatch.setattr(room.time, "monotonic", lambda: next(clock))
+    said: list[str] = []
+    with ProgressBar("food101", said.append, Console(file=io.StringIO())) as bar:
+        for done in range(1, 51):
+            bar(done, 50)
+    assert said == [
+        "food101: 19 of 50 images, 1 images/s, ETA 0:31",
+        "food101: 39 of 50 images, 1 images/s, ETA 0:11",
+    ]
+
+
+def test_on_a_terminal_there_is_a_bar(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the bar shows title, count and speed, and that no plain lines appear with it."""
+    monkeypatch.setattr(room, "PAUSE", 0.0)
+    screen, said = io.StringIO(), []
+    with ProgressBar("food101", said.append, Console(file=screen, force_terminal=True, width=100)) as bar:
+        for done in range(1, 8):
+            bar(done, 7)
+    assert "food101" in screen.getvalue()
+    assert "7/7" in screen.getvalue()
+    assert "images/s" in screen.getvalue()
+    assert not said
+
+
+def test_nothing_is_printed_if_nothing_is_prepared() -> None:
+    """Check that nothing is printed if the dataset is already prepared."""
+    screen = io.StringIO()
+    with ProgressBar("food101", print, Console(file=screen, force_terminal=True)):
+        pass
+    assert not screen.getvalue()

@@ -1,0 +1,352 @@
+"""Test fine-tuning: updates against plain torch, held-out scores, resumed runs, several ranks, and lists of images."""
+
+from __future__ import annotations
+
+import copy
+import math
+import shutil
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+import torch.nn.functional as F
+from safetensors.torch import load_file
+from sklearn.metrics import accuracy_score, balanced_accuracy_score, precision_recall_curve
+
+from harness.config.expand import expand
+from harness.core.errors import DataError
+from harness.data.augmentation import augment
+from harness.data.augmentation.random_params import Draws, centre
+from harness.data.loading.loader import Loader
+from harness.data.preparation.prepare import add_list
+from harness.data.storage.beton import Beton
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
+from harness.evaluation.finetune import Finetuning, HopelessError, chance, check_classes, statistics_share
+from harness.evaluation.scorer import Scorer
+from harness.evaluation.seal import held_out
+from harness.models.norm import BatchNorm, commit
+from harness.models.resnet import ResNet
+from harness.specs.datasets import DATASETS
+from harness.specs.finetune import Finetune
+from harness.training import loop
+from harness.training.distributed import Ranks
+from tests.support.runs.recorded_run import run
+from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
+
+CPU = torch.device("cpu")
+
+
+@pytest.fixture
+def spec() -> Finetune:
+    """Return a fine-tuning of Table 2a with 10 % of the labels, at the small scale `laptop`: 110 images, 6 updates."""
+    candidate = expand("2a", "laptop", seeds=1, cell="byol_10pct").members[0].candidates[0]
+    return replace(candidate, epochs=2, precision=str(torch.get_default_dtype()).removeprefix("torch."))
+
+
+def begun(spec: Finetune, digits: Dataset) -> Finetuning:
+    """Return a fine-tuning that starts from a fixed random encoder."""
+    torch.manual_seed(5)
+    return Finetuning(spec, ResNet("resnet_tiny", 1, "batch"), digits, Ranks.join(spec.batch, spec.batch))
+
+
+@pytest.fixture
+def task(spec: Finetune, digits: Dataset) -> Iterator[Finetuning]:
+    made = begun(spec, digits)
+    yield made
+    made.close()
+
+
+@pytest.mark.usefixtures("float64")
+def test_first_updates_equal_plain_torch(digits: Dataset, spec: Finetune) -> None:
+    """Check the first updates against plain torch: cosine schedule, Nesterov momentum, weight decay on weights only."""
+    spec = replace(spec, weight_decay=1e-2, precision="float64")
+    task = begun(spec, digits)
+    torch.manual_seed(5)
+    encoder = ResNet("resnet_tiny", 1, "batch").double()
+    classifier = torch.nn.Linear(encoder.features, 10).double()
+    classifier.load_state_dict(task.network.classifier.state_dict())
+    network = torch.nn.Sequential(encoder, classifier)
+    weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
+    groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
+    optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
+    peak, total = spec.learning_rate * spec.batch / 256, 2 * 110 // spec.batch
+    assert task.total == total
+    for step, batch in zip(range(4), task.feed(0), strict=False):
+        ((view,),) = batch.groups
+        optimizer.zero_grad()
+        loss = F.cross_entropy(network(view), batch.labels)
+        loss.backward()
+        for group in optimizer.param_groups:
+            group["lr"] = peak * (1 + math.cos(math.pi * step / total)) / 2
+        optimizer.step()
+        commit([network])
+        task.update(step, batch)
+        assert task.diagnose()["loss"] == pytest.approx(float(loss.detach()), rel=1e-12)
+    task.close()
+    ours = task.network.encoder.state_dict()
+    for name, value in encoder.state_dict().items():
+        torch.testing.assert_close(ours[name], value, rtol=1e-10, atol=1e-12, msg=lambda text, name=name: name + text)
+
+
+def transfer(spec: Finetune, dataset: str, **changes: Any) -> Finetune:
+    """Return the fine-tuning for transfer to another dataset, with a fixed number of updates."""
+    data = replace(spec.data, dataset=dataset, train="train", **DATASETS[dataset].identity())
+    return replace(spec, data=data, epochs=None, **{"steps": 5, "statistics_steps": 10.0, **changes})
+
+
+def test_the_momentum_of_the_running_statistics() -> None:
+    """Check which share of the running statistics an update keeps: 1 - 10 / (updates per epoch), but at least 0.9."""
+    for updates, kept in ((4, 0.9), (100, 0.9), (125, 0.92), (1000, 0.99)):  # updates per epoch, each with 256 images
+        assert 1 - statistics_share(10.0, 256 * updates, 256) == pytest.approx(kept, rel=1e-12)
+    food101 = 1 - 10 / 266.3086  # updates per epoch, for Food-101's 68,175 training images
+    assert 1 - statistics_share(10.0, 68_175, 256) == pytest.approx(food101, abs=1e-7)
+
+
+def test_the_momentum_follows_from_the_size_of_the_dataset(spec: Finetune, digits: Dataset) -> None:
+    """Check that the momentum of all batch norms follows from the number of images in the training split."""
+    for split, images in (("train", 1097), ("train+valid", 1297)):
+        cell = transfer(spec, "digits", statistics_steps=1.0, batch=32)
+        task = begun(replace(cell, data=replace(cell.data, train=split)), digits)
+        momenta = {module.momentum for module in task.network.modules() if isinstance(module, BatchNorm)}
+        assert momenta == {32 / images}
+        before = task.network.encoder.bn1.running_mean.clone()
+        seen = []
+        task.network.encoder.conv1.register_forward_hook(
+            lambda _m, _i, out, seen=seen: seen.append(out.mean((0, 2, 3)))
+        )
+        task.update(0, next(task.feed(0)))
+        moved = task.network.encoder.bn1.running_mean
+        torch.testing.assert_close(moved, before * (1 - 32 / images) + seen[0].detach() * 32 / images)
+        task.close()
+
+
+def test_a_fixed_number_of_updates(spec: Finetune, digits: Dataset) -> None:
+    """Check that the number of updates does not depend on the dataset, and that the learning rate ends at 0."""
+    task = begun(transfer(spec, "digits", steps=5, batch=64), digits)
+    assert task.total == sum(1 for _ in task.feed(0)) == 5
+    peak = spec.learning_rate * 64 / 256
+    assert [task.learning_rate(step) for step in (0, 5)] == pytest.approx([peak, 0.0])
+    assert task.spec.scored == "valid", "only the choice opens the test split"
+    task.close()
+
+
+@pytest.mark.usefixtures("float64")
+def test_each_class_of_voc_2007_is_a_binary_problem(spec: Finetune, voc: Dataset) -> None:
+    """Check the loss for VOC 2007, where each class is a binary problem, and that images are read with their labels."""
+    task = begun(transfer(spec, "voc2007-stand-in", precision="float64"), voc)
+    batch = next(task.feed(0))
+    file, stored = Beton(voc.beton("train")), voc.numbers("train+valid")
+    flags = [decode_labels(file.target(int(np.searchsorted(stored, number)))) for number in batch.images.tolist()]
+    assert np.array_equal(batch.labels.numpy(), np.stack(flags))
+    assert {DIFFICULT, PRESENT, ABSENT} == set(batch.labels.unique().tolist())
+    ((view,),) = batch.groups
+    said = copy.deepcopy(task.network)(view).detach()
+    task.update(0, batch)
+    total = 0.0
+    for row, own in zip(said.tolist(), flags, strict=True):
+        total += sum(math.log1p(math.exp(-flag * x)) for x, flag in zip(row, own.tolist(), strict=True) if flag)
+    numbers = task.diagnose()
+    assert numbers["loss"] == pytest.approx(total / len(flags), rel=1e-12)
+    right = [own[np.argmax(row)] == PRESENT for row, own in zip(said.tolist(), flags, strict=True)]
+    assert numbers["train_top1"] == pytest.approx(100 * np.mean(right))
+    task.close()
+
+
+def held_out_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
+    """Return the logits for the centre crops of the held-out images, in their order."""
+
+    def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[Draws]:
+        return (centre(height, width),)
+
+    with Loader(dataset.beton("valid"), 1000, task.spec.data.image_size) as loader:
+        (batch,) = loader.batches(dataset.indices("valid"), middle)
+    with torch.no_grad():
+        return task.network.eval()(augment.by_torch(batch.crops[0], batch.draws[0], dataset.mean, dataset.std))
+
+
+def test_held_out_mean_accuracy_per_class(spec: Finetune, pets: Dataset, tmp_path: Path) -> None:
+    """Check the mean per-class accuracy on held-out images, which selects the best network for some datasets."""
+    task = begun(transfer(spec, "pets-stand-in"), pets)
+    run(task, tmp_path)
+    labels = Beton(pets.beton("valid")).labels[pets.indices("valid")]
+    expected = 100 * balanced_accuracy_score(labels, held_out_logits(task, pets).argmax(1))
+    assert task.results() == {"finetune.valid.mean_per_class": pytest.approx(expected)}
+    task.close()
+
+
+def test_held_out_average_precision(spec: Finetune, voc: Dataset, tmp_path: Path) -> None:
+    """Check the held-out 11-point average precision of VOC 2007 against scikit-learn's precisions."""
+    task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
+    told = run(task, tmp_path)
+    losses = [told.reports[step]["finetune.loss"] for step in range(1, 21)]
+    assert np.mean(losses[10:]) < np.mean(losses[:5]), "the loss must fall"
+    file, logits = Beton(voc.beton("valid")), held_out_logits(task, voc).double()
+    flags = np.stack([decode_labels(file.target(int(position))) for position in voc.indices("valid")])
+    found = []
+    for own, scores in zip(flags.T, logits.numpy().T, strict=True):
+        # The last point of scikit-learn's precision-recall curve does not belong to an image.
+        precision, recall, _ = precision_recall_curve(own[own != DIFFICULT] == PRESENT, scores[own != DIFFICULT])
+        reached = [precision[:-1][recall[:-1] >= tenth / 10 - 1e-9] for tenth in range(11)]
+        found.append(np.mean([max(one) for one in reached]))
+    assert task.results() == {"finetune.valid.map11": pytest.approx(100 * np.mean(found))}
+    task.close()
+
+
+def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dataset) -> None:
+    """Check that training on 10 % of the labelled images reads only the images of the list `balanced-10`."""
+    listed = set(digits.numbers("balanced-10").tolist())
+    assert len(listed) == 110
+    seen = {int(number) for batch in task.feed(0) for number in batch.images}
+    assert seen <= listed
+    assert len(seen) > 0.8 * len(listed)
+
+
+def test_a_resumed_fine_tuning_gives_the_same_results(spec: Finetune, digits: Dataset, tmp_path: Path) -> None:
+    """Check that a fine-tuning resumed after any update ends bitwise equal to an undisturbed training."""
+    resumes(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))
+
+
+def test_the_held_out_accuracy(task: Finetuning, digits: Dataset, tmp_path: Path) -> None:
+    """Check that the saved network has the reported accuracy on the 200 held-out digits."""
+    run(task, tmp_path)
+    results = task.results()
+    task.save_network(tmp_path / "network.safetensors")
+    again = begun(task.spec, digits)
+    again.network.load_state_dict(load_file(tmp_path / "network.safetensors"))
+    labels = Beton(digits.beton("valid")).labels[digits.indices("valid")]
+    named = held_out_logits(again, digits).argmax(1)
+    assert results == {held_out(task.spec): pytest.approx(100 * accuracy_score(labels, named))}
+
+
+def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
+    """Check that the fine-tuning ends when it is about to report a loss that is not finite."""
+    feed = task.feed(0)
+    task.update(0, next(feed))
+    task.diagnose()
+    task.network.classifier.weight.data.fill_(torch.nan)
+    task.update(1, next(feed))
+    with pytest.raises(loop.Diverged, match="not finite at update 2"):
+        task.diagnose()
+
+
+def test_a_candidate_near_chance_level_ends_early(spec: Finetune, digits: Dataset, tmp_path: Path) -> None:
+    """Check that a training near chance level is ended after half of its updates, but only if its spec says so."""
+    useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
+    with pytest.raises(HopelessError, match=r"ended at update 3: \d+\.\d on held-out images, where chance is 10.0"):
+        run(begun(useless, digits), tmp_path / "useless")
+    never_requested = begun(replace(useless, hopeless_points=None), digits)
+    run(never_requested, tmp_path / "unasked")
+    assert never_requested.results()[held_out(spec)] < 40
+    plain, watched = begun(spec, digits), begun(replace(spec, hopeless_points=0.0), digits)
+    assert run(plain, tmp_path / "plain").reports == run(watched, tmp_path / "watched").reports
+
+
+def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
+    """Check that the chance level on VOC 2007 is the share of positive labels, without those marked as difficult."""
+    file, counted = Beton(voc.beton("valid")), []
+    for position in voc.indices("valid").tolist():
+        counted += [flag for flag in decode_labels(file.target(position)).tolist() if flag != 0]
+    assert chance(voc, "valid") == pytest.approx(100 * counted.count(1) / len(counted))
+    assert 0 < chance(voc, "valid") < 60
+
+
+def test_a_dataset_too_small_for_an_update_is_refused(spec: Finetune, digits: Dataset) -> None:
+    """Check that a dataset too small for a single update is refused."""
+    with pytest.raises(ValueError, match="1 epochs of 110 images with a batch of 256 are less than one update"):
+        begun(replace(spec, epochs=1, batch=256), digits)
+
+
+@pytest.fixture
+def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset]:
+    """Return a function that adds a list `own-10` of images, given by number, to a copy of the digits dataset."""
+
+    def make(numbers: Iterable[int]) -> Dataset:
+        shutil.copytree(digits.folder, tmp_path / "digits", dirs_exist_ok=True)
+        names = (digits.folder / "names.txt").read_text().splitlines()
+        file = tmp_path / "own.txt"
+        file.write_text("\n".join(names[number] for number in numbers))
+        add_list("digits", tmp_path, "own-10", file, lambda _: None)
+        return open_dataset("digits", tmp_path)
+
+    return make
+
+
+def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callable[[Iterable[int]], Dataset]) -> None:
+    """Check that a training list without images of some classes is refused, and that the error names these classes."""
+    stored = Beton(digits.beton("train"))
+    own = listed(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
+    with pytest.raises(DataError, match=r"the list own-10 has no image of 4 of the 10 classes \(5, 7, 8, \.\.\.\)"):
+        check_classes(own, "own-10")
+    check_classes(digits, "balanced-1")
+
+
+def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a class counts as missing if it is marked as difficult in all images that show it."""
+    check_classes(voc, "train")
+    made = decode_labels
+
+    def decode(content: bytes) -> Any:
+        flags = made(content)
+        flags[1], flags[3] = ABSENT, DIFFICULT if flags[3] == PRESENT else flags[3]
+        return flags
+
+    monkeypatch.setattr("harness.evaluation.finetune.decode_labels", decode)
+    named = ", ".join(voc.manifest.classes[number] for number in (1, 3))
+    with pytest.raises(DataError, match=f"the list train has no image of 2 of the 5 classes \\({named}\\)"):
+        check_classes(voc, "train")
+
+
+def scored(dataset: Dataset) -> int:
+    """Return how many held-out images are scored if the images of the training list `own-10` are excluded."""
+    seen = 0
+
+    def count(view: torch.Tensor) -> torch.Tensor:
+        nonlocal seen
+        seen += len(view)
+        return torch.zeros(1, len(view), 10)
+
+    ranks = Ranks.join(2, 2)
+    Scorer(dataset, 16, ranks).scores("valid", 1, count, apart_from="own-10")
+    return seen
+
+
+def test_held_out_images_in_the_training_list_are_not_scored(
+    digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
+) -> None:
+    """Check that held-out images are not scored if the training list contains them, as SimCLR's lists do."""
+    own = listed([*digits.numbers("balanced-1"), *digits.numbers("valid")[:150]])
+    assert scored(own) == 50
+
+
+def test_a_list_with_all_held_out_images_is_refused(
+    digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
+) -> None:
+    """Check that a training list that contains all held-out images is refused."""
+    with pytest.raises(DataError, match="every image of valid is in own-10 too; none is left to score"):
+        scored(listed(digits.numbers("valid")))
+
+
+def shared(spec: Finetune, digits: Dataset, _folder: Path) -> dict[str, Any]:
+    """Return the state after two updates on this rank."""
+    return updated(begun(spec, digits), Finetuning.results)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("float64")
+def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: Finetune, tmp_path: Path) -> None:
+    """Check that two ranks give the same updates and held-out scores as one rank."""
+    same_on_two_ranks(shared, tmp_path, spec, digits)
+
+
+def test_changed_labels_are_noticed(voc: Dataset, tmp_path: Path) -> None:
+    """Check that the chance level is not computed from labels in which a bit has changed."""
+    content = bytearray(voc.beton("valid").read_bytes())
+    content[Beton(voc.beton("valid"))._target_starts[voc.indices("valid")[0]]] ^= 1
+    (tmp_path / "train.beton").write_bytes(content)
+    with pytest.raises(DataError, match="have changed since they were written"):
+        chance(replace(voc, nearest=lambda _: tmp_path / "train.beton"), "valid")

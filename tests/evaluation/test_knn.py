@@ -1,0 +1,110 @@
+"""Test the nearest-neighbour evaluation against scikit-learn, on random features and on those of an encoder."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from sklearn.neighbors import KNeighborsClassifier
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation import knn
+from harness.evaluation.knn import Bank
+from harness.evaluation.seal import Scores, Seal
+from harness.models.resnet import ResNet
+from harness.specs.datasets import DATASETS
+from harness.specs.knn import Knn
+from harness.specs.logistic import FrozenData
+from harness.training.distributed import Ranks
+from harness.training.loop import Diverged
+from tests.support.centre_features import features_of
+from tests.support.ranks import on_two_ranks
+
+NEIGHBOURS, TEMPERATURE = (200, 5, 2000), 0.07  # 2000 is more than the 1097 training images
+
+
+def reference(neighbours: int) -> KNeighborsClassifier:
+    """Return scikit-learn's classifier, in which training images vote with exp(cosine similarity / temperature)."""
+
+    def weights(distances: np.ndarray) -> np.ndarray:
+        return np.exp((1 - distances) / TEMPERATURE)
+
+    return KNeighborsClassifier(neighbours, weights=weights, metric="cosine", algorithm="brute")
+
+
+def encoder() -> ResNet:
+    """Return an untrained encoder."""
+    torch.manual_seed(0)
+    return ResNet("resnet_tiny")
+
+
+def scored(digits: Dataset, folder: Path, network: ResNet | None = None) -> Scores:
+    """Evaluate an encoder on the digits dataset; the default is an untrained one."""
+    identity = DATASETS["digits"].identity()
+    data = FrozenData(dataset="digits", train="train", select="valid", test="test", image_size=16, **identity)
+    spec = Knn(
+        kind="knn",
+        evaluation="knn_imagenet",
+        evaluation_version=1,
+        subject="subject",
+        data=data,
+        neighbours=NEIGHBOURS,
+        temperature=TEMPERATURE,
+        precision="float32",
+    )
+    world = torch.distributed.get_world_size() if torch.distributed.is_initialized() else 1
+    return knn.evaluate(spec, network or encoder(), digits, Ranks.split(world), Seal(folder))
+
+
+@pytest.mark.parametrize("chunk", [7, 100, 1 << 14])
+def test_votes_equal_scikit_learns(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the share of the votes that each class gets, however many training images are compared at a time."""
+    monkeypatch.setattr(knn, "CHUNK", chunk)
+    generator = torch.Generator().manual_seed(0)
+    features, others = torch.randn(350, 8, generator=generator, dtype=torch.float64).split((300, 50))
+    labels = torch.arange(300) % 6
+    bank = Bank(torch.nn.functional.normalize(features), labels, 6)
+    for k, votes in zip((1, 20, 999), bank.votes(others, (1, 20, 999), TEMPERATURE), strict=True):
+        expected = reference(min(k, 300)).fit(features, labels).predict_proba(others)
+        np.testing.assert_allclose(votes / votes.sum(1, keepdim=True), expected, rtol=1e-9, atol=1e-12)
+
+
+def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path) -> None:
+    """Check all held-out scores, the choice and the test accuracy against scikit-learn's, for the same features."""
+    seen = {split: features_of(split, digits, encoder(), 16) for split in ("train", "valid", "test")}
+    trained = [reference(min(k, len(seen["train"][1]))).fit(*seen["train"]) for k in NEIGHBOURS]
+    valid, test = ([100 * one.score(*seen[split]) for one in trained] for split in ("valid", "test"))
+    best = int(np.argmax(valid))
+    found = scored(digits, tmp_path)
+    assert found.selection["metric"] == "knn_imagenet.valid.top1"
+    assert found.selection["scores"] == pytest.approx(valid)
+    assert found.selection["chosen"] == f"neighbours={NEIGHBOURS[best]}"
+    assert found.results["knn_imagenet.top1"] == pytest.approx(test[best])
+    assert found.results["knn_imagenet.top1"] <= found.results["knn_imagenet.top5"] <= 100
+
+
+def test_features_that_are_not_finite(digits: Dataset, tmp_path: Path) -> None:
+    """Check that an encoder with NaN weights counts as diverged, and that no choice is recorded for it."""
+    broken = encoder()
+    broken.conv1.weight.data.fill_(math.nan)
+    with pytest.raises(Diverged, match="gives 1097 images features that are not finite"):
+        scored(digits, tmp_path, broken)
+    assert not list(tmp_path.iterdir())
+
+
+def rank_main(_rank: int, digits: Dataset, folder: Path) -> Scores:
+    """Return what one of two ranks finds."""
+    return scored(digits, folder)
+
+
+@pytest.mark.slow
+def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
+    """Check that two ranks, each of which computes half of the features, find the same scores as one."""
+    first, second = on_two_ranks(rank_main, digits, tmp_path / "two")
+    alone = scored(digits, tmp_path / "one")
+    assert first == second
+    assert first.results == pytest.approx(alone.results)
+    assert first.selection["scores"] == pytest.approx(alone.selection["scores"])

@@ -1,0 +1,267 @@
+"""Test linear evaluation on other datasets (transfer) against the paper's protocol, carried out with scikit-learn."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+import torch.multiprocessing
+from sklearn.linear_model import LogisticRegression
+from torch import Tensor
+
+from harness.core.errors import DataError
+from harness.data.preparation.prepare import prepare
+from harness.data.storage.beton import Beton
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
+from harness.evaluation import feature_cache as features_room
+from harness.evaluation.feature_cache import Features, FeatureStore, NotFiniteError
+from harness.evaluation.logistic import Solver, strengths_of
+from harness.evaluation.logistic_regression.solver import Fit, fit_path
+from harness.evaluation.metrics import classification
+from harness.evaluation.seal import Scores, Seal
+from harness.models.resnet import ResNet
+from harness.specs.logistic import Strengths
+from harness.training import loop
+from harness.training.distributed import Ranks
+from tests.support.ranks import on_two_ranks
+from tests.support.runs.logistic_evaluations import Told, encoder, evaluation
+from tests.support.sklearn_solver import fit_path_sklearn
+
+pytestmark = pytest.mark.timeout(120)
+
+
+def features_of(dataset: Dataset, folder: Path) -> dict[str, Features]:
+    """Return the features of all three splits."""
+    store = FeatureStore(folder, encoder(), dataset, 16, Ranks.split(1), pytest.fail)
+    for split in ("train", "valid", "test"):
+        store.keep(split)
+    return {split: store.read(split) for split in ("train", "valid", "test")}
+
+
+@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
+def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path) -> None:
+    """Check Table 3's protocol: choose the regularisation on held-out images, fit again on train+valid, and test once.
+
+    Features are not scaled. The penalty of lambda / 2 times the squared weights, added to the sum of the losses,
+    corresponds to C = 1 / lambda in scikit-learn.
+    """
+    seen = features_of(digits, tmp_path / "mine")
+    arrays = {split: (each.values.double().numpy(), each.labels.numpy()) for split, each in seen.items()}
+
+    def fitted(strength: float, *splits: str) -> LogisticRegression:
+        values, labels = (np.concatenate([arrays[split][i] for split in splits]) for i in (0, 1))
+        return LogisticRegression(C=1 / strength, tol=1e-5, max_iter=1000).fit(values, labels)
+
+    strengths = [1e-2, 1e0, 1e2, 1e4]
+    held_out = [100 * fitted(strength, "train").score(*arrays["valid"]) for strength in strengths]
+    best = max(range(4), key=lambda i: (held_out[i], -i))
+    expected = 100 * fitted(strengths[best], "train", "valid").score(*arrays["test"])
+    told = Told()
+    scores = evaluation(digits, tmp_path, solver, told).score(Seal(tmp_path))
+    assert scores.selection["candidates"] == [f"lambda={strength:g}" for strength in strengths]
+    assert scores.selection["scores"] == pytest.approx(held_out, abs=0.5)  # rounding may change 1 of 200 predictions
+    assert scores.selection["chosen"] == f"lambda={strengths[best]:g}"
+    assert scores.selection["metric"] == "transfer.valid.top1"
+    assert set(scores.results) == {"transfer.top1", "transfer.top5", "transfer.mean_per_class"}
+    assert scores.results["transfer.top1"] == pytest.approx(expected, abs=0.2)  # 1 of 500 predictions may differ
+    assert scores.results["transfer.top1"] > 60
+    path = [told.reports[done] for done in range(1, 5)]  # fits begin with the strongest regularisation
+    assert [report["logistic.lambda"] for report in path] == pytest.approx(strengths[::-1])
+    assert [report["logistic.valid.top1"] for report in path] == scores.selection["scores"][::-1]
+    assert told.reports[5]["logistic.lambda"] == pytest.approx(strengths[best])
+    assert [(one.done, one.total) for one in told.seen] == [(done, 5) for done in range(1, 6)]
+    assert told.notes == []
+
+
+def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -> None:
+    """Check VOC 2007: each class is a binary problem, and the held-out mAP selects one regularisation for all classes.
+
+    Images in which a class is marked as difficult are not used to train the classifier of this class.
+    """
+    seen = features_of(voc, tmp_path / "mine")
+    assert any((each.labels == DIFFICULT).any() for each in seen.values())
+
+    def map11(strength: float, on: str, *splits: str) -> float:
+        values = np.concatenate([seen[split].values.double().numpy() for split in splits])
+        flags = np.concatenate([seen[split].labels.numpy() for split in splits])
+        said = []
+        for each in range(voc.classes):
+            keep = flags[:, each] != DIFFICULT
+            model = LogisticRegression(C=1 / strength, tol=1e-5, max_iter=1000)
+            model.fit(values[keep], flags[keep, each] == PRESENT)
+            said.append(model.decision_function(seen[on].values.double().numpy()))
+        return classification.map11(torch.from_numpy(np.stack(said, 1)), seen[on].labels)
+
+    strengths = [1e-2, 1e0, 1e2, 1e4]
+    held_out = [map11(strength, "valid", "train") for strength in strengths]
+    best = max(range(4), key=lambda i: (held_out[i], -i))
+    scores = evaluation(voc, tmp_path).score(Seal(tmp_path))
+    assert scores.selection["metric"] == "transfer.valid.map11"
+    assert scores.selection["scores"] == pytest.approx(held_out, rel=1e-3)
+    assert scores.results == {"transfer.map11": pytest.approx(map11(strengths[best], "test", "train", "valid"), 1e-3)}
+    assert set(seen["test"].labels.unique().tolist()) >= {PRESENT, ABSENT}
+
+
+def test_the_strengths_of_the_paper() -> None:
+    """Check the 45 regularisation strengths from 1e-6 to 1e5, four in each decade, and their distinct names."""
+    strengths = strengths_of(Strengths(count=45, low=1e-6, high=1e5))
+    np.testing.assert_allclose(strengths, 10.0 ** (np.arange(45) / 4 - 6), rtol=1e-12)
+    assert (strengths[0], strengths[-1]) == (1e-6, 1e5)
+    assert len({f"{strength:.6g}" for strength in strengths}) == 45
+
+
+def test_the_test_split_is_opened_only_after_the_choice(
+    digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that the features of the test split are computed only after the selection has been written to disk."""
+    opened: list[tuple[str, bool]] = []
+
+    class Spy(features_room.Loader):
+        def __init__(self, beton: Path, *rest: Any) -> None:
+            opened.append((beton.name, (tmp_path / "selection.json").exists()))
+            super().__init__(beton, *rest)
+
+    monkeypatch.setattr(features_room, "Loader", Spy)
+    evaluation(digits, tmp_path).score(Seal(tmp_path))
+    assert opened == [("train.beton", False), ("train.beton", False), ("test.beton", True)]
+
+
+def with_weights(*weights: float) -> Solver:
+    """Return a fake solver that sets all weights to a given value for each of the strengths 0.01, 1, 100 and 10000."""
+
+    def solver(values: Tensor, _labels: Tensor, classes: int, strengths: Sequence[float]) -> Iterator[Fit]:
+        for strength in strengths:
+            each = weights[round(np.log10(strength) / 2 + 1)]
+            weight = torch.full((classes, values.shape[1]), each, dtype=torch.float64)
+            yield Fit(strength, weight, torch.zeros(classes).double(), 1.0, 7, each != 2.0)
+
+    return solver
+
+
+def test_the_weakest_of_equal_strengths_is_chosen(digits: Dataset, tmp_path: Path) -> None:
+    """Check that the weakest of equally good regularisations is chosen, and fits that did not converge are reported."""
+    told = Told()
+    scores = evaluation(digits, tmp_path, with_weights(1.0, 2.0, 2.0, 1.0), told).score(Seal(tmp_path))
+    assert len(set(scores.selection["scores"])) == 1  # type: ignore[arg-type]  # `scores` is always a list
+    assert scores.selection["chosen"] == "lambda=0.01"
+    (note,) = told.notes
+    assert note == "2 of 5 fits did not converge: lambda=100, lambda=1"
+
+
+def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: Path) -> None:
+    """Check that a fit without finite weights is not chosen; if no fit has finite weights, the evaluation diverges."""
+    nan = float("nan")
+    scores = evaluation(digits, tmp_path, with_weights(nan, 1.0, nan, 1.0)).score(Seal(tmp_path))
+    assert scores.selection["chosen"] == "lambda=1"
+    assert json.loads((tmp_path / "selection.json").read_text())["scores"][0] is None
+    with pytest.raises(loop.Diverged, match=r"none of the \d+ fits has finite weights"):
+        evaluation(digits, tmp_path / "all", with_weights(nan, nan, nan, nan)).score(Seal(tmp_path / "all"))
+    assert Seal(tmp_path / "all").recorded() is None
+
+
+def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> Scores:
+    """Return the scores of an evaluation with the given encoder."""
+    return evaluation(dataset, folder, solver, net=net).score(Seal(folder))
+
+
+@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
+def test_constant_features_give_the_accuracy_of_the_most_frequent_class(
+    solver: Solver, digits: Dataset, tmp_path: Path
+) -> None:
+    """Check that an encoder with constant features gets the accuracy of always predicting the most frequent class."""
+    collapsed = encoder()
+    for parameter in collapsed.parameters():
+        parameter.data.zero_()
+    labels = torch.cat([each.labels for each in (features_of(digits, tmp_path / "x")[s] for s in ("train", "valid"))])
+    frequent = int(labels.bincount().argmax())
+    test = features_of(digits, tmp_path / "x")["test"].labels
+    found = scored(collapsed, digits, tmp_path, solver)
+    assert found.results["transfer.top1"] == pytest.approx(100 * float((test == frequent).double().mean()))
+    assert found.results["transfer.mean_per_class"] == pytest.approx(10.0)
+
+
+def test_features_that_are_not_finite_end_the_evaluation(digits: Dataset, tmp_path: Path) -> None:
+    """Check that an evaluation fails if features are NaN, before it selects a classifier or reads the test split."""
+    broken = encoder()
+    broken.conv1.weight.data.fill_(torch.nan)
+    with pytest.raises(NotFiniteError, match="features that are not finite"):
+        scored(broken, digits, tmp_path, fit_path)
+    assert not (tmp_path / "selection.json").exists()
+    assert not list((tmp_path / "features").glob("digits-test-*"))
+
+
+def without(dataset: Dataset, split: str, label: int, monkeypatch: pytest.MonkeyPatch) -> Dataset:
+    """Return the dataset without the images of one class in one split."""
+    indices = Dataset.indices
+
+    def fewer(self: Dataset, asked: str) -> np.ndarray:
+        found = indices(self, asked)
+        kept = Beton(self.beton(asked)).labels[found] != label
+        return found[kept] if asked == split else found
+
+    monkeypatch.setattr(Dataset, "indices", fewer)
+    return dataset
+
+
+@pytest.fixture
+def flowers(data: Path) -> Dataset:
+    """Return a dataset whose metric is the mean per-class accuracy."""
+    prepare("flowers-stand-in", data, lambda _: None)
+    return open_dataset("flowers-stand-in", data)
+
+
+def test_a_class_without_held_out_images_is_left_out(
+    flowers: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a class without held-out images is noted, and does not count in the mean per-class accuracy."""
+    told = Told()
+    scores = evaluation(without(flowers, "valid", 2, monkeypatch), tmp_path, told=told).score(Seal(tmp_path))
+    assert told.notes == ["valid has no image of 1 of the 5 classes; mean_per_class averages over the others"]
+    assert scores.selection["metric"] == "transfer.valid.mean_per_class"
+
+
+def test_a_class_without_training_images_is_refused(
+    digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a class without training images is refused before any feature is computed."""
+    with pytest.raises(DataError, match=r"train has no image of 1 of the 10 classes \(3\)"):
+        evaluation(without(digits, "train", 3, monkeypatch), tmp_path)
+    assert not (tmp_path / "features").exists()
+
+
+def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
+    """Return the results of one of two ranks, for a working encoder and for a diverged one."""
+    seen: dict[str, Any] = {}
+    for name, weight in (("whole", None), ("broken", torch.nan)):
+        net = encoder()
+        if weight is not None:
+            net.conv1.weight.data.fill_(weight)
+        passed: list[int] = []
+        net.register_forward_hook(lambda _module, _given, out, passed=passed: passed.append(len(out)))
+        told, here = Told(), folder / name
+        try:
+            seen[name] = evaluation(digits, here, fit_path, told, net=net).score(Seal(here)).results
+        except loop.Diverged as end:
+            seen[name] = str(end)
+        seen[f"{name} images"] = sum(passed)
+        seen[f"{name} reports"] = sorted(told.reports)
+    return seen
+
+
+@pytest.mark.slow
+def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
+    """Check that two ranks share the images and find the same result as one rank."""
+    first, second = on_two_ranks(rank_main, tmp_path, digits)
+    alone = evaluation(digits, tmp_path / "alone", fit_path).score(Seal(tmp_path / "alone"))
+    assert first["whole"] == second["whole"]
+    assert first["whole"] == pytest.approx(alone.results, abs=0.21)  # rounding may change 1 of 500 predictions
+    assert first["broken"] == second["broken"]
+    assert "features that are not finite" in first["broken"]
+    assert [one["whole images"] for one in (first, second)] == [549 + 100 + 250, 548 + 100 + 250]
+    assert (first["whole reports"], second["whole reports"]) == ([1, 2, 3, 4, 5], [])

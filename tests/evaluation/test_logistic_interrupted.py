@@ -1,0 +1,96 @@
+"""Test that an interrupted transfer evaluation gives the same results, and chooses its regularisation only once."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.feature_cache import FeatureStore
+from harness.evaluation.logistic import TransferEvaluation
+from harness.evaluation.seal import Scores, Seal, SealError
+from harness.specs.logistic import Strengths
+from harness.training import loop
+from tests.support.runs.logistic_evaluations import Counted, Told, evaluation
+
+pytestmark = pytest.mark.timeout(120)
+
+
+class Killed(BaseException):
+    """An exception that the evaluation does not catch, so that it ends the evaluation as a signal would."""
+
+
+def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the evaluation fail the first time that it reaches the given step."""
+    owner, name = {
+        "features": (FeatureStore, "_write"),
+        "third fit": (TransferEvaluation, "_report_fit"),
+        "record": (Seal, "record"),
+        "recorded": (TransferEvaluation, "_fits"),
+        "test features": (TransferEvaluation, "_tested"),
+        "test": (TransferEvaluation, "_found"),
+    }[place]
+    made, calls = getattr(owner, name), 0
+    deadly = {"third fit": 3, "recorded": 2, "test": 5}.get(place, 1)
+
+    def act(*given: Any) -> Any:
+        nonlocal calls
+        calls += 1
+        if calls == deadly:
+            raise Killed
+        return made(*given)
+
+    monkeypatch.setattr(owner, name, act)
+
+
+@pytest.fixture(scope="module")
+def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Scores:
+    """Return the scores of an undisturbed evaluation."""
+    folder = tmp_path_factory.mktemp("whole")
+    return evaluation(digits, folder).score(Seal(folder))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", ["features", "third fit", "record", "recorded", "test features", "test"])
+def test_a_killed_evaluation_gives_the_same_results(
+    place: str, whole: Scores, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a killed and resumed evaluation has the same results, and keeps a regularisation once recorded."""
+    seal, told, solver = Seal(tmp_path / "cut"), Told(), Counted()
+    with monkeypatch.context() as patch:
+        killed_at(place, patch)
+        with pytest.raises(Killed):
+            evaluation(digits, tmp_path / "cut", solver, told).score(seal)
+    recorded = place in ("recorded", "test features", "test")
+    assert (seal.recorded() is not None) == recorded
+    solver.asked.clear()
+    again = evaluation(digits, tmp_path / "cut", solver, told).score(seal)
+    assert again.results == whole.results
+    assert {**again.selection, "recorded_unix_s": 0} == {**whole.selection, "recorded_unix_s": 0}
+    assert solver.asked == [(1297, 1)] if recorded else [(1097, 4), (1297, 1)]
+    assert sorted(told.reports) == [1, 2, 3, 4, 5]
+
+
+def test_a_stopped_evaluation_repeats_no_fit(whole: Scores, digits: Dataset, tmp_path: Path) -> None:
+    """Check that an evaluation can stop between its phases, and repeats no fit when it is resumed."""
+    seal, told, solver, folder = Seal(tmp_path / "cut"), Told(stop_at=1), Counted(), tmp_path / "cut"
+    with pytest.raises(loop.Stopped, match="update 0"):
+        evaluation(digits, folder, solver, told).score(seal)
+    assert len(list((folder / "features").iterdir())) == 1
+    told.looks, told.stop_at = 0, 3
+    with pytest.raises(loop.Stopped, match="update 4"):
+        evaluation(digits, folder, solver, told).score(seal)
+    assert seal.recorded() is not None
+    assert evaluation(digits, folder, solver, told).score(seal).results == whole.results
+    assert solver.asked == [(1097, 4), (1297, 1)]
+    assert sorted(told.reports) == [1, 2, 3, 4, 5]
+
+
+def test_a_recorded_choice_is_kept_if_the_strengths_change(digits: Dataset, tmp_path: Path) -> None:
+    """Check that an evaluation is refused if its regularisation strength was chosen among other strengths."""
+    evaluation(digits, tmp_path).score(Seal(tmp_path))
+    other = evaluation(digits, tmp_path, strengths=Strengths(count=2, low=1.0, high=10.0))
+    with pytest.raises(SealError, match="among other strengths"):
+        other.score(Seal(tmp_path))

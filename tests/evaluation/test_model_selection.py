@@ -1,0 +1,144 @@
+"""Test the choice among fine-tuned networks, which is recorded before the test split is opened."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from harness.config.expand import expand
+from harness.evaluation.seal import Candidate, Seal, SealError, choose, held_out, names, select
+from harness.specs.base import SceneData
+from harness.specs.choice import Choice
+from harness.specs.datasets import DATASETS
+from harness.specs.finetune import Finetune
+from harness.specs.segmentation import Segmentation
+from harness.training.distributed import Ranks
+
+
+def _specs() -> tuple[Choice, Finetune]:
+    member = expand("2a", "laptop", seeds=1, cell="byol_1pct").members[0]
+    assert isinstance(member.evaluation, Choice)
+    return member.evaluation, member.candidates[0]
+
+
+SPEC, CANDIDATE = _specs()
+
+
+def test_the_names_of_candidates() -> None:
+    """Check that candidates are named by their hyperparameters, in the format of existing selection.json files."""
+    one = replace(CANDIDATE, learning_rate=0.01)
+    steps = replace(one, epochs=None, steps=20000)
+    assert names([replace(one, epochs=30), replace(one, epochs=50)]) == [
+        "learning_rate=0.01, epochs=30",
+        "learning_rate=0.01, epochs=50",
+    ]
+    assert names([replace(steps, weight_decay=1e-6)]) == ["learning_rate=0.01, steps=20000"]
+    assert names([replace(steps, weight_decay=decay) for decay in (0.0, 1e-6)]) == [
+        "learning_rate=0.01, weight_decay=0.0, steps=20000",
+        "learning_rate=0.01, weight_decay=1e-06, steps=20000",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("dataset", "metric"), [("pets", "mean_per_class"), ("voc2007", "map11"), ("food101", "top1"), ("cars", "top1")]
+)
+def test_each_dataset_has_its_own_metric_for_the_choice(dataset: str, metric: str) -> None:
+    """Check that the best network for a dataset is chosen by the metric that the paper reports for that dataset."""
+    spec = replace(SPEC, evaluation="transfer", data=replace(CANDIDATE.data, dataset=dataset))
+    assert select(spec, tried(1.0)).metric == f"transfer.valid.{metric}"
+    assert held_out(replace(CANDIDATE, data=spec.data)) == f"finetune.valid.{metric}"
+
+
+def tried(*scores: float | None) -> list[Candidate]:
+    """Return candidates for the choice, with the given accuracies on held-out images."""
+    return [Candidate(f"learning_rate={number}", f"key{number}", score) for number, score in enumerate(scores)]
+
+
+class Tests:
+    """Records which networks are prepared and tested, and which candidate selection.json names at that time."""
+
+    __test__ = False
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.ready: list[tuple[str, str]] = []
+        self.opened: list[str] = []
+
+    def __call__(self, key: str) -> Callable[[], dict[str, float]]:
+        self.ready.append((key, json.loads((self.folder / "selection.json").read_text())["chosen"]))
+
+        def test() -> dict[str, float]:
+            self.opened.append(key)
+            return {"top1": 70.0, "top5": 90.0}
+
+        return test
+
+
+def chosen(candidates: list[Candidate], folder: Path) -> tuple[dict[str, float], Tests]:
+    """Choose a candidate; return its test results, and the `Tests` object that recorded what was tested."""
+    tests = Tests(folder)
+    scores = choose(SPEC, candidates, tests, Seal(folder), Ranks.split(1))
+    return scores.results, tests
+
+
+@given(scores=st.lists(st.none() | st.sampled_from([0.0, 10.0, 55.5, 60.0]), min_size=1, max_size=10))
+def test_the_first_of_the_best_candidates_is_chosen(scores: list[float | None]) -> None:
+    """Check that the first of the best candidates is chosen, and a diverged candidate only if all have diverged."""
+    order = sorted(range(len(scores)), key=lambda i: (scores[i] is None, -(scores[i] or 0.0)))  # a stable sort
+    selection = select(SPEC, tried(*scores))
+    assert selection.chosen == order[0]
+    assert selection.candidates[order[0]] == f"learning_rate={order[0]}, run key{order[0]}"
+
+
+def test_the_chosen_network_is_tested_once(tmp_path: Path) -> None:
+    """Check that only the chosen network is loaded and tested, only once, and after the choice is saved to disk."""
+    results, tests = chosen(tried(50.0, None, 70.0, 60.0), tmp_path)
+    assert results == {"semi.top1": 70.0, "semi.top5": 90.0}
+    assert tests.ready == [("key2", "learning_rate=2, run key2")]
+    assert tests.opened == ["key2"]
+    assert json.loads((tmp_path / "selection.json").read_text())["scores"] == [50.0, None, 70.0, 60.0]
+
+
+def test_a_recorded_choice_can_be_tested_again(tmp_path: Path) -> None:
+    """Check that a repeated evaluation tests the network of its recorded choice, even if another now scores higher."""
+    first, _ = chosen(tried(50.0, 70.0), tmp_path)
+    for scores in ((50.0, 70.0), (70.1, 70.0)):
+        again, tests = chosen(tried(*scores), tmp_path)
+        assert (again, tests.opened) == (first, ["key1"])
+    tests = Tests(tmp_path)
+    with pytest.raises(SealError, match="among other candidates"):
+        choose(SPEC, tried(50.0, 70.0, 60.0), tests, Seal(tmp_path), Ranks.split(1))
+    assert tests.ready == tests.opened == []
+
+
+SEGMENTATION = Segmentation(
+    kind="segmentation",
+    evaluation_version=1,
+    subject=SPEC.subject,
+    data=SceneData(dataset="voc2012", train="train", select="valid", test="test", **DATASETS["voc2012"].identity()),
+    crop=513,
+    scales=(0.5, 2.0),
+    flip=0.5,
+    learning_rate=0.01,
+    drops=(0.7, 0.9),
+    steps=30000,
+    batch=16,
+    momentum=0.9,
+    weight_decay=1e-4,
+    seed=0,
+)
+
+
+def test_segmentations_are_chosen_by_mean_iou() -> None:
+    """Check that segmentation networks are named by learning rate and chosen by mean IoU, as in Table 4a."""
+    others = [replace(SEGMENTATION, learning_rate=rate) for rate in (0.001, 0.1)]
+    assert names(others) == ["learning_rate=0.001, steps=30000", "learning_rate=0.1, steps=30000"]
+    assert {held_out(one) for one in others} == {"segmentation.valid.miou"}
+    choice = replace(SPEC, evaluation="segmentation", data=SEGMENTATION.data, retrain="train+valid")
+    assert select(choice, tried(1.0)).metric == "segmentation.valid.miou"

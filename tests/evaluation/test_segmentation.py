@@ -1,0 +1,197 @@
+"""Test segmentation: updates against plain torch, scores pixel by pixel, learning, resumed runs, and several ranks."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+import torch.nn.functional as F
+from sklearn.metrics import jaccard_score
+
+from harness.data.loading.dense_loader import Scenes
+from harness.data.loading.loader import decoded
+from harness.data.loading.segmentation_crops import CentralCrop, MaskCrops
+from harness.data.preparation.prepare import prepare
+from harness.data.storage.beton import Beton
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.data.storage.targets import VOID, decode_mask
+from harness.evaluation.segmentation import SegmentationTraining
+from harness.models.norm import commit
+from harness.models.resnet import ResNet
+from harness.specs.base import SceneData
+from harness.specs.datasets import DATASETS
+from harness.specs.segmentation import Segmentation
+from harness.training import invariants, loop
+from harness.training.distributed import Ranks
+from tests.support.runs.recorded_run import run
+from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
+
+CPU = torch.device("cpu")
+NAME = "voc2012-stand-in"
+SPEC = Segmentation(
+    kind="segmentation",
+    evaluation_version=1,
+    subject="random",
+    data=SceneData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity()),
+    crop=33,
+    scales=(0.5, 2.0),
+    flip=0.5,
+    learning_rate=0.1,
+    drops=(0.5, 0.75),
+    steps=8,
+    batch=4,
+    momentum=0.9,
+    weight_decay=1e-4,
+    seed=3,
+)
+
+
+@pytest.fixture(scope="module")
+def voc2012(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
+    directory = tmp_path_factory.mktemp("voc2012")
+    prepare(NAME, directory, lambda _: None)
+    return open_dataset(NAME, directory)
+
+
+def begun(dataset: Dataset, **changes: Any) -> SegmentationTraining:
+    """Return a new training that starts from a fixed random encoder."""
+    torch.manual_seed(5)
+    spec = replace(SPEC, **changes)
+    return SegmentationTraining(spec, ResNet("resnet_tiny"), dataset, Ranks.join(spec.batch, spec.batch))
+
+
+@pytest.fixture
+def task(voc2012: Dataset) -> Iterator[SegmentationTraining]:
+    made = begun(voc2012)
+    yield made
+    made.close()
+
+
+@pytest.mark.usefixtures("float64")
+def test_first_updates_equal_plain_torch(voc2012: Dataset) -> None:
+    """Check the first updates against plain torch: momentum, weight decay on weights only, no loss at void pixels.
+
+    The learning rate falls to a tenth at each drop and is not scaled with the batch size.
+    """
+    task = begun(voc2012, weight_decay=1e-2, drops=(0.25, 0.5))
+    network = copy.deepcopy(task.network)
+    weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
+    groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
+    optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
+    for (step, batch), rate in zip(enumerate(task.feed(0)), (0.1, 0.1, 0.01, 0.01, 0.001), strict=False):
+        images = batch.images(voc2012.mean, voc2012.std, torch.float64)
+        optimizer.zero_grad()
+        said = network(images)
+        loss = F.cross_entropy(said, batch.masks.long(), ignore_index=VOID)
+        loss.backward()
+        for group in optimizer.param_groups:
+            group["lr"] = rate
+        optimizer.step()
+        commit([network])
+        task.update(step, batch)
+        numbers = task.diagnose()
+        assert numbers["loss"] == pytest.approx(float(loss.detach()), rel=1e-12)
+        assert numbers["learning_rate"] == pytest.approx(rate, rel=1e-12)
+        classed = batch.masks != VOID
+        right = (said.argmax(1)[classed] == batch.masks[classed]).double().mean()
+        assert numbers["train_pixels"] == pytest.approx(100 * float(right))
+    task.close()
+    ours = task.network.state_dict()
+    for name, value in network.state_dict().items():
+        torch.testing.assert_close(ours[name], value, rtol=1e-9, atol=1e-12, msg=lambda text, name=name: name + text)
+
+
+def test_the_held_out_score(task: SegmentationTraining, voc2012: Dataset, tmp_path: Path) -> None:
+    """Check the held-out mean IoU over central crops against scikit-learn; scoring must not change the network."""
+    run(task, tmp_path)
+    before = copy.deepcopy(task.network.state_dict())
+    results = task.results()
+    assert task.network.training
+    assert all(torch.equal(value, before[name]) for name, value in task.network.state_dict().items())
+    file, said, true = Beton(voc2012.beton("valid")), [], []
+    task.network.eval()
+    for position in voc2012.indices("valid").tolist():
+        pixels, mask = decoded(file, position), decode_mask(file.target(position))
+        crop = CentralCrop(SPEC.crop)(0, 0, pixels, file.target(position))
+        with torch.no_grad():
+            logits = task.network(MaskCrops.of([crop], CPU).images(voc2012.mean, voc2012.std, torch.float32))
+        top, left = ((side - SPEC.crop) // 2 for side in mask.shape)
+        own = mask[top : top + SPEC.crop, left : left + SPEC.crop]
+        said.append(logits[0].argmax(0).numpy()[own != VOID])
+        true.append(own[own != VOID])
+    classes = np.unique(np.concatenate([*said, *true]))
+    expected = jaccard_score(np.concatenate(true), np.concatenate(said), labels=classes, average=None)
+    assert results == {"segmentation.valid.miou": pytest.approx(100 * expected.mean(), rel=1e-6)}
+    assert set(task.scores("test")) == {"miou"}
+
+
+@pytest.mark.slow
+def test_it_learns(voc2012: Dataset) -> None:
+    """Check that a trained network scores at least 15 points more than predicting background everywhere."""
+    learning = begun(voc2012, scales=(0.8, 1.25), steps=60, batch=8, crop=41, learning_rate=0.05, drops=(0.7, 0.9))
+    losses = []
+    for step, batch in enumerate(learning.feed(0)):
+        learning.update(step, batch)
+        losses.append(learning.diagnose()["loss"])
+    learning.close()
+    assert np.mean(losses[-20:]) < 0.9 * np.mean(losses[:20])
+    shown = np.zeros(voc2012.classes)
+    scenes = Scenes(voc2012, "test", 1)
+    for batch in scenes.batches(np.arange(len(scenes)), 10, CentralCrop(41)):
+        shown += np.bincount(torch.stack([crop.mask for crop in batch]).flatten(), minlength=256)[: len(shown)]
+    scenes.close()
+    constant = 100 * shown[0] / shown.sum() / len(shown)
+    assert learning.scores("test")["miou"] > constant + 15
+
+
+def test_a_resumed_training_gives_the_same_results(voc2012: Dataset, tmp_path: Path) -> None:
+    """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
+    resumes(lambda: begun(voc2012), lambda task, _: task.results(), tmp_path, (1, 6))
+
+
+def test_the_seed_changes_the_evaluation_but_not_the_encoder(voc2012: Dataset) -> None:
+    """Check that the seed changes the head and the order of images, but not the encoder, as Table 4a needs."""
+    first, other = begun(voc2012), begun(voc2012, seed=4)
+    assert torch.equal(first.network.encoder.conv1.weight, other.network.encoder.conv1.weight)
+    assert not torch.equal(first.network.classifier.weight, other.network.classifier.weight)
+    assert not torch.equal(next(first.feed(0)).numbers, next(other.feed(0)).numbers)
+    first.close()
+    other.close()
+
+
+def test_a_nan_loss_ends_the_training(task: SegmentationTraining) -> None:
+    """Check that the training ends when it is about to report a loss that is not finite."""
+    feed = task.feed(0)
+    task.update(0, next(feed))
+    task.diagnose()
+    task.network.classifier.weight.data.fill_(torch.nan)
+    task.update(1, next(feed))
+    with pytest.raises(loop.Diverged, match="not finite at update 2"):
+        task.diagnose()
+
+
+def test_an_update_with_other_images_is_refused(task: SegmentationTraining) -> None:
+    """Check that an update is refused if its images are not the next ones in the order of training."""
+    feed = task.feed(0)
+    next(feed)
+    task.update(0, next(feed))
+    with pytest.raises(invariants.InvariantError, match="not the ones that this update must use"):
+        task.diagnose()
+
+
+def shared(voc2012: Dataset, _folder: Path) -> dict[str, Any]:
+    """Return the state after two updates on this rank."""
+    return updated(begun(voc2012), SegmentationTraining.results)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("float64")
+def test_two_ranks_make_the_same_updates_as_one(voc2012: Dataset, tmp_path: Path) -> None:
+    """Check that two ranks give the same updates and held-out scores as one rank."""
+    same_on_two_ranks(shared, tmp_path, voc2012)

@@ -1,0 +1,104 @@
+"""Check the records and files of detection, depth and segmentation runs."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from harness.config.expand import declared_cells, expand
+from harness.data.preparation.prepare import prepare
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.planning.cost_model import Scale
+from harness.planning.machines import machine_named
+from harness.planning.plan import make_plan, status
+from harness.reporting.layouts.table_layout import cells_of, read_layout
+from harness.specs.choice import CandidateSpec
+from harness.specs.depth import Depth
+from harness.specs.detection import Detection
+from harness.specs.pretraining import RandomEncoder
+from harness.specs.run_key import run_key
+from harness.specs.segmentation import Segmentation
+from harness.tracking.record import Record, Runs, write_spec
+
+pytestmark = pytest.mark.timeout(180)
+SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+SMALL = {"subject": run_key(SUBJECT), "steps": 3, "batch": 2}
+
+
+def ended(runs: Runs, place: RunContext, data: Path, spec: Detection | Depth | Segmentation) -> Record:
+    """Execute the evaluation of an untrained encoder and return its record."""
+    prepare(spec.data.dataset, data, lambda _: None)
+    write_spec(runs, SUBJECT)
+    return execute(write_spec(runs, spec), place)
+
+
+def printed(table: str, cell: str) -> set[str]:
+    """Return the metrics that a table prints for a cell."""
+    layout = read_layout(table, declared_cells(table))
+    (group,) = (group for row in layout.rows for group, name in cells_of(row).items() if name == cell)
+    return set(layout.metrics_of(group))
+
+
+def check_tested_once(runs: Runs, record: Record, spec: Detection | Depth) -> None:
+    """Check that a run compared no alternative settings, made all updates, and left no checkpoint."""
+    folder = runs.folder(record.key)
+    assert (record.state, record.kind, record.cost["updates"]) == ("done", spec.kind, 3)
+    assert record.selection == json.loads((folder / "selection.json").read_text())
+    assert record.selection["chosen"] == "as printed"
+    assert not (folder / "checkpoints").exists()
+
+
+@pytest.mark.slow
+def test_a_detection_reports_the_metric_of_table_4a(runs: Runs, place: RunContext, data: Path) -> None:
+    """Check that a detection run uses the test images once, and reports the metric that Table 4a prints."""
+    spec = expand("4a", "laptop", 1, "byol_detection").members[0].evaluation
+    assert isinstance(spec, Detection)
+    small = replace(spec, **SMALL, samples=8, warmup_steps=0)
+    record = ended(runs, place, data, small)
+    check_tested_once(runs, record, small)
+    assert set(record.results) == printed("4a", "byol_detection")
+    assert 0 <= record.results["detection.ap50"] <= 100
+
+
+def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: Runs, place: RunContext, data: Path) -> None:
+    """Check that depth estimation uses the test images once, and reports the five metrics that Table 4b prints."""
+    spec = expand("4b", "laptop", 1, "byol").members[0].evaluation
+    assert isinstance(spec, Depth)
+    small = replace(spec, **SMALL)
+    record = ended(runs, place, data, small)
+    check_tested_once(runs, record, small)
+    assert set(record.results) == printed("4b", "byol")
+
+
+def test_a_diverged_segmentation_does_not_delay_the_choice(runs: Runs, place: RunContext, data: Path) -> None:
+    """Check that a segmentation that diverges counts as ended, so that the best of the others can be selected."""
+    member = expand("4a", "laptop", 1, "byol_segmentation").members[0]
+    one = member.candidates[0]
+    assert isinstance(one, Segmentation)
+    wild = replace(one, **SMALL, learning_rate=1e30, crop=17)
+    record = ended(runs, place, data, wild)
+    assert record.state == "diverged"
+    assert isinstance(wild, CandidateSpec)
+    assert status(runs, record.key, wild) == "diverged"
+    assert member.evaluation.needs == tuple(run_key(candidate) for candidate in member.candidates)
+
+
+def test_candidates_are_planned_before_their_choices(runs: Runs) -> None:
+    """Check that the best segmentation is selected right after its candidates, and check the numbers of updates."""
+    plan = make_plan([expand("4a", "laptop", 1), expand("4b", "laptop", 1)], runs, Scale(machine_named("cpu", "here")))
+    kinds = [run.kind for run in plan.runs]
+    assert kinds.count("pretrain") == 2
+    assert {kind: kinds.count(kind) for kind in ("segmentation", "choice", "detection", "depth")} == {
+        "segmentation": 4,
+        "choice": 2,
+        "detection": 2,
+        "depth": 2,
+    }
+    assert all(kinds[number - 2 : number] == ["segmentation"] * 2 for number in range(12) if kinds[number] == "choice")
+    for run in plan.runs:
+        if isinstance(run.spec, Segmentation | Detection | Depth):
+            assert run.spec.updates == run.spec.steps

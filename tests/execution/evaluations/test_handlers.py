@@ -1,0 +1,132 @@
+"""Check runs that evaluate by logistic regression: their records, cached features, and recovery after a kill."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+from safetensors.torch import save_file
+
+from harness.data.preparation.prepare import prepare
+from harness.execution.active_run import build_encoder
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.execution.standalone import train
+from harness.specs.datasets import DATASETS
+from harness.specs.linear import Linear
+from harness.specs.logistic import Logistic, Strengths
+from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.run_key import plain, run_key
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import FEATURES, Record, Runs, write_spec
+from tests.support.processes import Child
+from tests.support.runs.logistic_evaluations import spec_of
+
+pytestmark = pytest.mark.timeout(180)
+SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+
+
+def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: int = 3) -> Logistic:
+    """Return the spec of a logistic regression on features of 16-pixel images, with few regularisation strengths."""
+    return spec_of(dataset, DATASETS[dataset], subject, Strengths(count=count, low=1e-1, high=1e3))
+
+
+def ended(runs: Runs, place: RunContext, spec: Logistic) -> Record:
+    """Execute the evaluation of an untrained encoder and return its record."""
+    write_spec(runs, SUBJECT)
+    return execute(write_spec(runs, spec), place)
+
+
+def test_the_record_of_a_logistic_evaluation(runs: Runs, place: RunContext) -> None:
+    """Check the results, selection, cost and progress of a logistic regression, and the metrics of each of its fits."""
+    record = ended(runs, place, logistic())
+    assert (record.state, record.kind, record.notes) == ("done", "logistic", ())
+    assert 50 < record.results["transfer.top1"] < record.results["transfer.top5"] <= 100
+    folder = runs.folder(record.key)
+    assert record.selection == json.loads((folder / "selection.json").read_text())
+    assert record.selection["chosen"] in ("lambda=0.1", "lambda=10", "lambda=1000")
+    assert record.cost["updates"] == 4
+    assert record.cost["worker_s"] >= record.cost["first_update_s"] > 0
+    points = MetricLog(folder / "spool.jsonl").read()
+    assert [point.step for point in points] == [1, 2, 3, 4]
+    assert [point.metrics["logistic.valid.top1"] for point in points[2::-1]] == record.selection["scores"]
+    progress = json.loads((folder / "progress.json").read_text())
+    assert (progress["done"], progress["total"]) == (4, 4)
+
+
+def test_voc_2007_is_scored_by_mean_average_precision(runs: Runs, place: RunContext, data: Path) -> None:
+    """Check that on VOC 2007, hyperparameters and test results are scored by mean average precision, as in Table 3."""
+    prepare("voc2007-stand-in", data, lambda _: None)
+    record = ended(runs, place, logistic("voc2007-stand-in"))
+    assert record.state == "done"
+    assert record.selection["metric"] == "transfer.valid.map11"
+    assert set(record.results) == {"transfer.map11"}
+    assert 0 < record.results["transfer.map11"] <= 100
+
+
+def test_evaluations_of_an_encoder_share_its_features(runs: Runs, place: RunContext) -> None:
+    """Check that features are cached in the encoder's folder and reused by another evaluation of the same images."""
+    first = ended(runs, place, logistic())
+    files = sorted((runs.folder(run_key(SUBJECT)) / FEATURES).iterdir())
+    assert [file.name.rsplit("-", 1)[0] for file in files] == ["digits-test", "digits-train", "digits-valid"]
+    written = [file.stat().st_mtime_ns for file in files]
+    second = ended(runs, place, logistic(count=5))
+    assert second.key != first.key
+    assert [file.stat().st_mtime_ns for file in files] == written
+    assert sorted((runs.folder(run_key(SUBJECT)) / FEATURES).iterdir()) == files
+
+
+def test_damaged_features_are_computed_again(runs: Runs, place: RunContext) -> None:
+    """Check that damaged cached features are computed again, with the same result and a note in the run's record."""
+    first = ended(runs, place, logistic())
+    (train,) = (runs.folder(run_key(SUBJECT)) / FEATURES).glob("digits-train-*")
+    os.truncate(train, 1000)
+    runs.write(replace(first, state="retired"))
+    again = ended(runs, place, logistic())
+    assert again.results == first.results
+    (note,) = again.notes
+    assert note.startswith(str(train))
+
+
+def test_an_encoder_with_nan_weights_has_diverged(runs: Runs, place: RunContext, tiny: tuple[Pretrain, Linear]) -> None:
+    """Check that the evaluation of an encoder with NaN weights counts as diverged, not as failed."""
+    subject = write_spec(runs, tiny[0])
+    state = {name: value.contiguous() for name, value in build_encoder(tiny[0]).state_dict().items()}
+    state["conv1.weight"].fill_(torch.nan)
+    save_file(state, runs.folder(subject) / "encoder.safetensors")
+    record = execute(write_spec(runs, logistic(subject=subject)), place)
+    assert record.state == "diverged"
+    assert "features that are not finite" in str(record.error)
+    assert record.results == {}
+
+
+@pytest.mark.slow
+def test_a_killed_evaluation_resumes(runs: Runs, place: RunContext, data: Path, tmp_path: Path) -> None:
+    """Check that `harness train`, killed while it fits classifiers and started again, ends with the same results."""
+    spec = logistic(count=60)
+    undisturbed = ended(runs, place, spec)
+    home, file = tmp_path / "home", tmp_path / "spec.json"
+    file.write_text(json.dumps(plain(spec)))
+    write_spec(Runs(home / "runs"), SUBJECT)
+    begun = Runs(home / "runs")
+    command = [sys.executable, "-m", "harness", "train", str(file), "--home", str(home), "--data", str(data)]
+    with Child(command, stdout=subprocess.DEVNULL) as process:
+        process.until(lambda: len(MetricLog(begun.folder(undisturbed.key) / "spool.jsonl").read()) >= 3, every_s=0.002)
+        process.kill()
+    assert process.returncode == -signal.SIGKILL
+    assert not (begun.folder(undisturbed.key) / "selection.json").exists()
+    assert getattr(begun.read(undisturbed.key), "state", None) == "running"
+    assert train(file, "cpu", 1, home, data) == 0
+    record = begun.read(undisturbed.key)
+    assert record is not None
+    assert record.results == undisturbed.results
+    assert record.selection["scores"] == undisturbed.selection["scores"]
+    log = MetricLog(begun.folder(undisturbed.key) / "spool.jsonl")
+    assert [point.step for point in log.read()] == list(range(1, 62))

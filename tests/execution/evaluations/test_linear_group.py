@@ -1,0 +1,393 @@
+"""Check that linear evaluations that are trained together give bit for bit the same results as separate runs."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
+
+import pytest
+import torch
+import torch.multiprocessing
+
+from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.seal import Seal, Selection
+from harness.execution import active_run, run, run_observer
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.models.resnet import ResNet
+from harness.planning.cost_model import device_seconds
+from harness.planning.machines import machine_named
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.run_key import run_key
+from harness.tracking.attempt import begin
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import Record, Runs, write_spec
+from tests.support.ranks import on_two_ranks
+from tests.support.runs.task_checks import same
+
+pytestmark = pytest.mark.usefixtures("kept_checkpoints")
+UPDATES, BATCH = 17, 64
+
+
+@pytest.fixture
+def plain(tiny: tuple[Pretrain, Linear]) -> Linear:
+    """Return a linear evaluation of an untrained encoder, 1 epoch long."""
+    encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    return replace(tiny[1], subject=run_key(encoder))
+
+
+@pytest.fixture
+def clipped(plain: Linear) -> Linear:
+    """Return an evaluation that differs from `plain` only in loss and learning rates, so both can train together."""
+    return replace(plain, logit_clip=2.0, logit_penalty=0.05, learning_rates=(1.0, 0.1))
+
+
+@pytest.fixture
+def alone(runs: Runs, place: RunContext) -> Callable[[Linear], Record]:
+    """Return a function that executes an evaluation by itself, in a separate folder of runs."""
+
+    def run(spec: Linear) -> Record:
+        elsewhere = replace(place, runs=str(runs.path.with_name("alone")))
+        return execute(put(Runs(runs.path.with_name("alone")), spec), elsewhere)
+
+    return run
+
+
+@pytest.fixture
+def images(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Record the number of images in every call of an encoder."""
+    seen: list[int] = []
+    made = ResNet.forward
+
+    def forward(self: ResNet, views: torch.Tensor) -> torch.Tensor:
+        seen.append(len(views))
+        return made(self, views)
+
+    monkeypatch.setattr(ResNet, "forward", forward)
+    return seen
+
+
+def put(runs: Runs, spec: Linear) -> str:
+    """Write the specs of an evaluation and of its encoder where a worker looks for them; return its run key."""
+    write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0))
+    return write_spec(runs, spec)
+
+
+def told(record: Record) -> dict[str, Any]:
+    """Return the content of a run's record, except for times."""
+    choice = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
+    return {
+        "state": record.state,
+        "spec": record.spec,
+        "results": record.results,
+        "selection": choice,
+        "error": record.error,
+        "updates": record.cost.get("updates"),
+        "notes": record.notes,
+    }
+
+
+def spooled(runs: Runs, key: str) -> list[tuple[int, dict[str, float]]]:
+    return [(point.step, point.metrics) for point in MetricLog(runs.folder(key) / "spool.jsonl").read()]
+
+
+def layers(runs: Runs, key: str) -> Any:
+    """Return the contents of a run's last checkpoint."""
+    return torch.load(max((runs.folder(key) / "checkpoints").iterdir()), weights_only=True)
+
+
+def check(runs: Runs, spec: Linear, alone: Callable[[Linear], Record | None]) -> None:
+    """Check that a run has the same results, metrics and weights as a separate, uninterrupted run of the same spec."""
+    expected, found = alone(spec), runs.read(run_key(spec))
+    other = Runs(runs.path.with_name("alone"))
+    assert found is not None
+    assert expected is not None
+    assert told(found) == told(expected)
+    assert spooled(runs, found.key) == spooled(other, found.key)
+    assert same(layers(runs, found.key), layers(other, found.key))
+    assert not list(runs.folder(found.key).glob("*lease*")), "the lease must be released"
+
+
+def test_two_evaluations_together_equal_separate_runs(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], images: list[int]
+) -> None:
+    """Check that two evaluations trained together give the results of separate runs, with fewer encoder calls."""
+    first, second = put(runs, plain), put(runs, clipped)
+    record = execute(first, place, [second])
+    assert record == runs.read(first)
+    together_images = sum(images)
+    images.clear()
+    for spec in (plain, clipped):
+        check(runs, spec, alone)
+    assert together_images == sum(images) - UPDATES * BATCH
+    assert runs.read(second) is not None
+    assert execute(second, place) == runs.read(second), "a finished evaluation must not be repeated"
+
+
+def test_each_evaluation_records_its_own_choice(runs: Runs, place: RunContext, plain: Linear, clipped: Linear) -> None:
+    """Check that each of two jointly trained evaluations chooses only among the learning rates of its own spec."""
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    execute(keys[0], place, keys[1:])
+    for key, spec in zip(keys, (plain, clipped), strict=True):
+        record = runs.read(key)
+        assert record is not None
+        assert record.selection == json.loads((runs.folder(key) / "selection.json").read_text())
+        assert record.selection["candidates"] == [f"learning_rate={rate}" for rate in spec.learning_rates]
+
+
+def test_the_shared_encoder_is_compiled_once(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that the shared encoder is compiled once, because each copy would cost memory and minutes."""
+    compiled: list[ResNet] = []
+
+    def compile_encoder(encoder: ResNet, _view: torch.Tensor, _precision: str) -> ResNet:
+        compiled.append(encoder)
+        return encoder
+
+    monkeypatch.setattr(run, "all_ranks_compile", lambda *_: True)
+    monkeypatch.setattr(run, "compile_encoder", compile_encoder)
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    assert execute(keys[0], place, keys[1:]).state == "done"
+    assert len(compiled) == 1
+
+
+def rank_main(_rank: int, place: RunContext, specs: list[Linear]) -> None:
+    """Train all evaluations together, and then each one separately, as one of the two ranks that share the work."""
+    keys = [run_key(spec) for spec in specs]
+    # this process has no pytest fixtures, so it must itself prevent the deletion of checkpoints
+    with mock.patch.object(active_run, "delete_checkpoints"):
+        execute(keys[0], place, keys[1:])
+        for key in keys:
+            execute(key, replace(place, runs=str(Path(place.runs).with_name("alone"))))
+
+
+@pytest.mark.slow
+def test_three_evaluations_on_two_ranks(runs: Runs, place: RunContext, plain: Linear, clipped: Linear) -> None:
+    """Check that three evaluations on two ranks, one of which diverges, give the results of separate runs."""
+    specs = [plain, replace(plain, learning_rates=(1e38,)), clipped]
+    other = Runs(runs.path.with_name("alone"))
+    for spec in specs:
+        put(runs, spec)
+        put(other, spec)
+    on_two_ranks(rank_main, place, specs)
+    for spec in (plain, clipped):
+        check(runs, spec, lambda spec: other.read(run_key(spec)))
+    states = [getattr(runs.read(run_key(spec)), "state", None) for spec in specs]
+    assert states == ["done", "diverged", "done"]
+
+
+@pytest.mark.parametrize("leads", [True, False], ids=["the first one", "its companion"])
+def test_a_diverged_evaluation_does_not_affect_the_other(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], leads: bool
+) -> None:
+    """Check that if one of two jointly trained evaluations diverges, the other gives the results of a separate run."""
+    wild = replace(plain, learning_rates=(1e38, 2e38))
+    order = (wild, clipped) if leads else (clipped, wild)
+    keys = [put(runs, spec) for spec in order]
+    execute(keys[0], place, keys[1:])
+    check(runs, clipped, alone)
+    expected, found = alone(wild), runs.read(run_key(wild))
+    assert found is not None
+    assert found.state == "diverged"
+    assert told(found) == told(expected)
+
+
+def test_the_pass_ends_if_all_evaluations_diverge(
+    runs: Runs, place: RunContext, plain: Linear, images: list[int]
+) -> None:
+    """Check that no more images are encoded after all evaluations have diverged."""
+    wild = [replace(plain, learning_rates=(1e38,), logit_penalty=penalty) for penalty in (0.0, 0.1)]
+    keys = [put(runs, spec) for spec in wild]
+    execute(keys[0], place, keys[1:])
+    assert [getattr(runs.read(key), "state", None) for key in keys] == ["diverged", "diverged"]
+    assert sum(images) < UPDATES * BATCH
+
+
+class Killed(BaseException):
+    """An exception that no code of a task catches, so that it ends the task as SIGKILL would."""
+
+
+@pytest.fixture
+def interrupted(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+) -> list[str]:
+    """Return the keys of two evaluations that were killed together in the middle of training."""
+    keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.update
+
+    def update(self: LinearEvaluation, step: int, batch: Any) -> None:
+        if step == 11 and self.spec == clipped:
+            raise Killed
+        made(self, step, batch)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(LinearEvaluation, "update", update)
+        with pytest.raises(Killed):
+            execute(keys[0], replace(place, checkpoint_seconds=0.0), keys[1:])
+    return keys
+
+
+@pytest.mark.parametrize("leader", [0, 1])
+def test_evaluations_that_were_killed_together_resume_together(
+    runs: Runs, place: RunContext, interrupted: list[str], alone: Callable[[Linear], Record], images: list[int],
+    plain: Linear, clipped: Linear, leader: int,
+) -> None:  # fmt: skip
+    """Check that two evaluations killed together resume together, and share one encoding of each remaining image."""
+    at, its = (layers(runs, key)["step"] for key in interrupted)
+    assert 0 < at == its
+    execute(interrupted[leader], place, [interrupted[1 - leader]])
+    assert images.count(BATCH) == UPDATES - at
+    for spec in (plain, clipped):
+        check(runs, spec, alone)
+
+
+def test_each_interrupted_evaluation_can_resume_alone(
+    runs: Runs,
+    place: RunContext,
+    interrupted: list[str],
+    alone: Callable[[Linear], Record],
+    plain: Linear,
+    clipped: Linear,
+) -> None:
+    """Check that either of two interrupted evaluations can resume alone, from its own checkpoint."""
+    for key in reversed(interrupted):
+        execute(key, place)
+    for spec in (plain, clipped):
+        check(runs, spec, alone)
+
+
+def test_an_evaluation_killed_before_its_record_was_written(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], images: list[int],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:  # fmt: skip
+    """Check that an evaluation killed before its record was written is scored from its last checkpoint."""
+    keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.score
+
+    def score(self: LinearEvaluation, seal: Seal) -> Any:
+        if self.spec == clipped:
+            raise Killed
+        return made(self, seal)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(LinearEvaluation, "score", score)
+        with pytest.raises(Killed):
+            execute(keys[0], place, keys[1:])
+    assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "running"]
+    images.clear()
+    execute(keys[1], place, keys[:1])
+    assert BATCH not in images
+    for spec in (plain, clipped):
+        check(runs, spec, alone)
+
+
+def test_an_error_in_scoring_fails_one_evaluation_only(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear
+) -> None:
+    """Check that if scoring one of two jointly trained evaluations fails, the other evaluation still finishes."""
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    Seal(runs.folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
+    with pytest.raises(RuntimeError, match="among other candidates"):
+        execute(keys[0], place, keys[1:])
+    records = [runs.read(key) for key in keys]
+    assert [getattr(record, "state", None) for record in records] == ["done", "failed"]
+    assert "among other candidates" in str(getattr(records[1], "error", None))
+    assert execute(keys[0], place, keys[1:]) == records[0], "a retry must find the other evaluation done"
+
+
+def test_an_error_in_the_shared_pass_is_recorded_for_all(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that an error in the joint training of two evaluations is in both records, and that a retry trains both."""
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    with monkeypatch.context() as patch:
+        patch.setattr(run, "load_encoder", lambda *_: (_ for _ in ()).throw(FileNotFoundError("no encoder")))
+        with pytest.raises(FileNotFoundError):
+            execute(keys[0], place, keys[1:])
+    for key in keys:
+        record = runs.read(key)
+        assert record is not None
+        assert (record.state, record.error) == ("failed", "FileNotFoundError: no encoder")
+        assert "load_encoder" in (runs.folder(key) / "traceback.txt").read_text()
+    execute(keys[0], place, keys[1:])
+    assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "done"]
+
+
+def in_other_hands(runs: Runs, key: str, place: RunContext) -> None:
+    facts = {"kind": "linear", "spec": {}, "commit": "other", "environment": {}, "started_unix_s": 0.0}
+    begin(runs, key, lambda _: Record(key=key, state="running", **facts))
+
+
+def done(runs: Runs, key: str, place: RunContext) -> None:
+    execute(key, place)
+
+
+def further(runs: Runs, key: str, place: RunContext) -> None:
+    """Execute a run, then set its record back to `running`, as if it was killed before it wrote its final record."""
+    execute(key, place)
+    record = runs.read(key)
+    assert record is not None
+    runs.write(replace(record, state="running"))
+
+
+def damaged(runs: Runs, key: str, place: RunContext) -> None:
+    (runs.folder(key) / "record.json").write_text("{")
+
+
+@pytest.mark.parametrize("state", [in_other_hands, done, further, damaged])
+def test_which_companions_are_left_alone(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, state: Callable[[Runs, str, RunContext], None]
+) -> None:
+    """Check that evaluations are trained separately if one is finished, damaged, further ahead or already running."""
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    state(runs, keys[1], place)
+    files = {path: path.read_bytes() for path in runs.base(keys[1]).rglob("*") if path.is_file()}
+    record = execute(keys[0], place, keys[1:])
+    assert record.state == "done"
+    assert "companions_worker_s" not in record.cost
+    assert {path: path.read_bytes() for path in runs.base(keys[1]).rglob("*") if path.is_file()} == files
+
+
+def test_an_evaluation_with_other_views_is_left_alone(runs: Runs, place: RunContext, plain: Linear) -> None:
+    """Check that evaluations with different views are not trained together, even if the caller requests it."""
+    keys = [put(runs, spec) for spec in (plain, replace(plain, data=replace(plain.data, flip=0.25)))]
+    assert execute(keys[0], place, keys[1:]).state == "done"
+    assert runs.read(keys[1]) is None
+
+
+def test_a_retired_companion_starts_from_scratch(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record]
+) -> None:
+    """Check that a run removed by `harness retire` keeps its old files when it is trained again with another run."""
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    before = execute(keys[1], place)
+    runs.write(replace(before, state="retired", error="a mistake"))
+    execute(keys[0], place, keys[1:])
+    assert runs.folder(keys[1]).name == "attempt-2"
+    for spec in (plain, clipped):
+        check(runs, spec, alone)
+
+
+def test_the_time_of_a_shared_pass_is_divided(
+    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that two jointly trained runs divide the elapsed time, and that each also records the other's share."""
+    looks = itertools.count()  # a clock that advances by one second at each reading
+    clock = SimpleNamespace(monotonic=lambda: float(next(looks)), time=time.time)
+    monkeypatch.setattr(run_observer, "time", clock)
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    execute(keys[0], place, keys[1:])
+    first, second = (record for key in keys if (record := runs.read(key)) is not None)
+    passed_s = next(looks)
+    assert passed_s > 50
+    assert first.cost["worker_s"] + second.cost["worker_s"] == pytest.approx(passed_s, rel=0.2)
+    assert first.cost["companions_worker_s"] == pytest.approx(first.cost["worker_s"], rel=0.2)
+    took_s = device_seconds(first, machine_named("cpu", "here"))
+    assert took_s == first.cost["worker_s"] + first.cost["companions_worker_s"]

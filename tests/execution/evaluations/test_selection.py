@@ -1,0 +1,278 @@
+"""Check that the best of several fine-tunings is retrained on train and validation data and tested, as in Table 3."""
+
+from __future__ import annotations
+
+import math
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+import torch
+
+from harness.data.preparation.prepare import prepare
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.evaluation.finetune import Finetuning, logits
+from harness.evaluation.scorer import Scorer
+from harness.execution.active_run import load_encoder
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.specs.base import FinetuneData
+from harness.specs.choice import Choice
+from harness.specs.datasets import DATASETS
+from harness.specs.finetune import Finetune
+from harness.specs.pretraining import RandomEncoder
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import NETWORK, Record, Runs, read_spec, write_spec
+from harness.training.distributed import Ranks
+from tests.support.ranks import on_two_ranks
+
+CPU = torch.device("cpu")
+SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
+STEPS, BATCH = 8, 32
+CLASSES = ("digits", "pets-stand-in")
+FLAGS = "voc2007-stand-in"
+
+
+@pytest.fixture(scope="module")
+def several(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a data directory with two datasets that have one label per image, and one that has several per image."""
+    directory = tmp_path_factory.mktemp("several")
+    for name in (*CLASSES, FLAGS):
+        prepare(name, directory, lambda _: None)
+    return directory
+
+
+class Cell(NamedTuple):
+    """A folder with finished fine-tunings, and the key of the run that selects the best of them."""
+
+    runs: Runs
+    choice: str
+
+    def choose(self, data: Path, **changes: Any) -> Record:
+        """Select, retrain and test the best fine-tuning; return the record of this run."""
+        place = RunContext(runs=str(self.runs.path), data=str(data), commit="test", checkpoint_seconds=0.0)
+        return execute(self.choice, replace(place, **changes))
+
+    def curve(self) -> list[tuple[int, dict[str, float]]]:
+        """Return the metrics that the retraining reported, by step."""
+        return [
+            (point.step, point.metrics) for point in MetricLog(self.runs.folder(self.choice) / "spool.jsonl").read()
+        ]
+
+
+def candidates(dataset: str, subject: str) -> tuple[Finetune, ...]:
+    """Return fine-tunings with several learning rates and weight decays, the first of which diverges."""
+    data = FinetuneData(
+        dataset=dataset,
+        train="train",
+        select="valid",
+        test="test",
+        image_size=16,
+        crop_area=(0.5, 1.0),
+        flip=0.5,
+        **DATASETS[dataset].identity(),
+    )
+    first = Finetune(
+        kind="finetune",
+        evaluation_version=1,
+        subject=subject,
+        data=data,
+        learning_rate=1e200,
+        epochs=None,
+        batch=BATCH,
+        momentum=0.9,
+        weight_decay=0.0,
+        seed=5,
+        precision="float64",
+        steps=STEPS,
+        statistics_steps=10.0,
+    )
+    pairs = ((1e200, 0.0), (0.1, 0.0), (0.1, 0.01), (0.4, 0.0))
+    return tuple(replace(first, learning_rate=rate, weight_decay=decay) for rate, decay in pairs)
+
+
+def prepared(folder: Path, data: Path, dataset: str) -> Cell:
+    """Fine-tune on a dataset with several settings, and write the spec of the run that selects the best of them."""
+    runs = Runs(folder)
+    subject = write_spec(runs, SUBJECT)
+    tried = candidates(dataset, subject)
+    place = RunContext(runs=str(runs.path), data=str(data), commit="test")
+    keys = tuple(execute(write_spec(runs, one), place).key for one in tried)
+    choice = Choice(
+        kind="choice",
+        evaluation="transfer",
+        evaluation_version=1,
+        subject=subject,
+        data=tried[0].data,
+        candidates=keys,
+        retrain="train+valid",
+    )
+    return Cell(runs, write_spec(runs, choice))
+
+
+@pytest.fixture(scope="module")
+def ready(several: Path, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Cell]:
+    """Return, for each dataset, a folder with finished fine-tunings and the key of the run that selects the best."""
+    folder = tmp_path_factory.mktemp("ready")
+    return {name: prepared(folder / name, several, name) for name in (*CLASSES, FLAGS)}
+
+
+@pytest.fixture
+def cell(ready: dict[str, Cell], tmp_path: Path) -> Callable[[str], Cell]:
+    """Return a function that copies the finished fine-tunings on a dataset, so that each test can select the best."""
+
+    def copy(dataset: str = "digits") -> Cell:
+        attempt = len(list(tmp_path.iterdir()))
+        shutil.copytree(ready[dataset].runs.path, tmp_path / f"{dataset}{attempt}")
+        return Cell(Runs(tmp_path / f"{dataset}{attempt}"), ready[dataset].choice)
+
+    return copy
+
+
+@pytest.mark.parametrize("dataset", [*CLASSES, FLAGS])
+def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell], several: Path, dataset: str) -> None:
+    """Check that the best candidate is trained again, on train and validation data together, and then tested.
+
+    The expected results come from `plainly`, a simple training loop in this file. In the lower half of Table 3, all
+    networks are fine-tuned on train and validation data together.
+    """
+    here = cell(dataset)
+    record = here.choose(several)
+    spec = read_spec(here.runs, here.choice)
+    assert isinstance(spec, Choice)
+    ended = [here.runs.read(key) for key in spec.candidates]
+    scores = [one.results.get(f"finetune.valid.{DATASETS[dataset].metric}") for one in ended if one is not None]
+    assert scores[0] is None
+    assert record.selection["scores"] == scores
+    best = max((score, -number) for number, score in enumerate(scores) if score is not None)[1]
+    assert record.selection["chosen"] == record.selection["candidates"][-best]
+    assert record.selection["metric"] == f"transfer.valid.{DATASETS[dataset].metric}"
+    results, losses = plainly(here, several, spec.candidates[-best])
+    assert record.results == {f"transfer.{name}": value for name, value in results.items()}
+    assert {metric["finetune.loss"] for _, metric in here.curve()} == set(losses)
+    assert record.cost["updates"] == STEPS
+    assert set(results) == ({"map11"} if dataset == FLAGS else {"top1", "top5", "mean_per_class"})
+
+
+def plainly(here: Cell, data: Path, key: str) -> tuple[dict[str, float], list[float]]:
+    """Train a candidate on train and validation data in a simple loop, and return test results and losses."""
+    best = read_spec(here.runs, key)
+    assert isinstance(best, Finetune)
+    spec, ranks = replace(best, data=replace(best.data, train="train+valid")), Ranks.join(BATCH, BATCH)
+    dataset = open_dataset(best.data.dataset, data)
+    task = Finetuning(spec, load_encoder(here.runs, best.subject), dataset, ranks)
+    losses = []
+    for step, batch in enumerate(task.feed(0)):
+        task.update(step, batch)
+        losses.append(task.diagnose()["loss"])
+    task.close()
+    scorer = Scorer(dataset, best.data.image_size, ranks)
+    return scorer.scores("test", 1, partial(logits, task.network.eval()))[0], losses
+
+
+def test_candidates_keep_only_their_records(cell: Callable[[], Cell], several: Path) -> None:
+    """Check that neither networks nor checkpoints of candidates are kept, since there can be thousands of them."""
+    here = cell()
+    here.choose(several)
+    spec = read_spec(here.runs, here.choice)
+    for key in (*spec.candidates, here.choice):  # type: ignore[union-attr]  # spec is a Choice
+        assert not (here.runs.folder(key) / NETWORK).exists()
+        assert not (here.runs.folder(key) / "checkpoints").exists()
+
+
+def test_the_record_names_each_candidate(cell: Callable[[], Cell], several: Path) -> None:
+    """Check that the record names each candidate by its learning rate, weight decay, number of steps and run key."""
+    here = cell()
+    names = here.choose(several).selection["candidates"]
+    spec = read_spec(here.runs, here.choice)
+    assert names[2].startswith("learning_rate=0.1, weight_decay=0.01, steps=8, run ")
+    assert [name.rpartition(" ")[2] for name in names] == list(spec.candidates)  # type: ignore[union-attr]  # spec is a Choice
+    assert len({name.rpartition(",")[0] for name in names}) == len(names)
+
+
+class Killed(BaseException):
+    """Ends a task as a signal would: nothing in the task catches this exception."""
+
+
+def _kill_training_at(step: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    made = Finetuning.update
+
+    def update(self: Finetuning, number: int, batch: Any) -> None:
+        if number == step:
+            raise Killed
+        made(self, number, batch)
+
+    monkeypatch.setattr(Finetuning, "update", update)
+
+
+def _kill_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    def scores(*_all: Any, **_named: Any) -> None:
+        raise Killed
+
+    monkeypatch.setattr(Scorer, "scores", scores)
+
+
+@pytest.fixture(scope="module")
+def whole(ready: dict[str, Cell], several: Path, tmp_path_factory: pytest.TempPathFactory) -> Cell:
+    """Return the fine-tunings on digits, the best of which was selected, retrained and tested without interruption."""
+    folder = tmp_path_factory.mktemp("whole") / "digits"
+    shutil.copytree(ready["digits"].runs.path, folder)
+    made = Cell(Runs(folder), ready["digits"].choice)
+    made.choose(several)
+    return made
+
+
+@pytest.mark.parametrize("where", [0, 1, 5, STEPS - 1, "test"])
+def test_a_killed_choice_gives_the_same_results(
+    cell: Callable[[], Cell], whole: Cell, several: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a run killed after it selected the best fine-tuning resumes with this selection, and ends as usual."""
+    cut = cell()
+    with monkeypatch.context() as patch:
+        _kill_test(patch) if where == "test" else _kill_training_at(int(where), patch)
+        with pytest.raises(Killed):
+            cut.choose(several)
+    assert getattr(cut.runs.read(cut.choice), "state", None) == "running"
+    chosen = (cut.runs.folder(cut.choice) / "selection.json").read_bytes()
+    record = cut.choose(several)
+    assert (cut.runs.folder(cut.choice) / "selection.json").read_bytes() == chosen
+    assert record.results == getattr(whole.runs.read(whole.choice), "results", None)
+    assert cut.curve() == whole.curve()
+    assert [step for step, _ in cut.curve()] == list(range(1, STEPS + 1))
+
+
+def test_a_retraining_that_diverges(cell: Callable[[], Cell], several: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that if retraining the best candidate diverges, the run counts as diverged and reads no test images."""
+    made = Finetuning.update
+
+    def update(self: Finetuning, step: int, batch: Any) -> None:
+        if step == 4:
+            self.network.classifier.weight.data.fill_(math.nan)
+        made(self, step, batch)
+
+    monkeypatch.setattr(Finetuning, "update", update)
+    _kill_test(monkeypatch)
+    record = cell().choose(several)
+    assert (record.state, record.results) == ("diverged", {})
+    chosen = record.selection["chosen"]
+    assert record.error == f"trained anew on train+valid, {chosen}: the loss is not finite at update 5"
+
+
+def choose(_rank: int, here: Cell, data: Path) -> dict[str, float]:
+    """Select, retrain and test the best fine-tuning, and return the results; both ranks call this function."""
+    return dict(here.choose(data).results)
+
+
+@pytest.mark.slow
+def test_a_choice_on_two_ranks(cell: Callable[[], Cell], several: Path) -> None:
+    """Check that retraining and testing on two ranks give the same results as on one rank."""
+    one, two = cell(), cell()
+    found = on_two_ranks(choose, two, several)
+    alone = one.choose(several)
+    assert found == [pytest.approx(alone.results, rel=1e-9)] * 2
+    for (step, ours), (same, theirs) in zip(two.curve(), one.curve(), strict=True):
+        assert (step, ours) == (same, pytest.approx(theirs, rel=1e-8))

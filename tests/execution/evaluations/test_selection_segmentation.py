@@ -1,0 +1,148 @@
+"""Check that the best of several segmentations is retrained on train and validation data and tested once."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.data.preparation.prepare import prepare
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.evaluation.segmentation import SegmentationTraining
+from harness.execution.active_run import load_encoder
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.specs.base import SceneData
+from harness.specs.choice import Choice
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import RandomEncoder
+from harness.specs.segmentation import Segmentation
+from harness.tracking.record import NETWORK, Record, Runs, read_spec, write_spec
+from harness.training.distributed import Ranks
+
+NAME = "voc2012-stand-in"
+STEPS, BATCH = 4, 4
+RATES = (1e30, 0.02, 0.1)  # the first learning rate makes the training diverge
+
+
+@pytest.fixture(scope="module")
+def masks(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a data directory with images and their segmentation masks."""
+    directory = tmp_path_factory.mktemp("masks")
+    prepare(NAME, directory, lambda _: None)
+    return directory
+
+
+def place(runs: Runs, data: Path) -> RunContext:
+    return RunContext(runs=str(runs.path), data=str(data), commit="test", checkpoint_seconds=0.0)
+
+
+@pytest.fixture(scope="module")
+def ready(masks: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
+    """Return a folder with finished segmentations, and the key of the run that selects the best of them."""
+    runs = Runs(tmp_path_factory.mktemp("ready"))
+    subject = write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
+    data = SceneData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity())
+    first = Segmentation(
+        kind="segmentation",
+        evaluation_version=1,
+        subject=subject,
+        data=data,
+        crop=33,
+        scales=(0.5, 2.0),
+        flip=0.5,
+        learning_rate=0.1,
+        drops=(0.7, 0.9),
+        steps=STEPS,
+        batch=BATCH,
+        momentum=0.9,
+        weight_decay=1e-4,
+        seed=5,
+    )
+    tried = [replace(first, learning_rate=rate) for rate in RATES]
+    choice = Choice(
+        kind="choice",
+        evaluation="segmentation",
+        evaluation_version=1,
+        subject=subject,
+        data=data,
+        candidates=tuple(execute(write_spec(runs, one), place(runs, masks)).key for one in tried),
+        retrain="train+valid",
+    )
+    return runs.path, write_spec(runs, choice)
+
+
+@pytest.fixture
+def runs(ready: tuple[Path, str], tmp_path: Path) -> Runs:
+    """Return a copy of the finished segmentations, so that each test can select the best of them."""
+    shutil.copytree(ready[0], tmp_path / "runs")
+    return Runs(tmp_path / "runs")
+
+
+def plainly(runs: Runs, masks: Path, key: str) -> dict[str, float]:
+    """Train a candidate on train and validation data in a simple loop, and return its test results."""
+    best = read_spec(runs, key)
+    assert isinstance(best, Segmentation)
+    spec, ranks = replace(best, data=replace(best.data, train="train+valid")), Ranks.join(BATCH, BATCH)
+    dataset = open_dataset(NAME, masks)
+    task = SegmentationTraining(spec, load_encoder(runs, best.subject), dataset, ranks)
+    for step, batch in enumerate(task.feed(0)):
+        task.update(step, batch)
+    task.close()
+    return task.scores("test")
+
+
+def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: Runs, masks: Path) -> None:
+    """Check that the candidate with the best held-out mean IoU is retrained on train+valid and tested (Table 4a)."""
+    record = execute(ready[1], place(runs, masks))
+    spec = read_spec(runs, ready[1])
+    assert isinstance(spec, Choice)
+    ended = [runs.read(key) for key in spec.candidates]
+    assert [one.state for one in ended if one] == ["diverged", "done", "done"]
+    scores = [one.results.get("segmentation.valid.miou") for one in ended if one]
+    assert scores[0] is None
+    assert record.selection["scores"] == scores
+    assert record.selection["metric"] == "segmentation.valid.miou"
+    best = max((score, -number) for number, score in enumerate(scores) if score is not None)[1]
+    assert str(record.selection["chosen"]).startswith(f"learning_rate={RATES[-best]}, steps={STEPS}, run ")
+    found = plainly(runs, masks, spec.candidates[-best])
+    assert record.results == {f"segmentation.{name}": value for name, value in found.items()}
+    assert set(found) == {"miou"}
+    assert record.cost["updates"] == STEPS
+    for key in (*spec.candidates, ready[1]):
+        assert not (runs.folder(key) / NETWORK).exists()
+
+
+@pytest.mark.parametrize("where", [2, "test"])
+def test_a_killed_choice_gives_the_same_results(
+    ready: tuple[Path, str], runs: Runs, masks: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a run killed while it retrains or tests the best segmentation resumes with the same selection."""
+    made = SegmentationTraining.update
+
+    def update(self: SegmentationTraining, number: int, batch: Any) -> None:
+        if number == where:
+            raise KeyboardInterrupt
+        made(self, number, batch)
+
+    def scores(*_all: Any) -> None:
+        raise KeyboardInterrupt
+
+    def chosen() -> Record:
+        return execute(ready[1], place(runs, masks))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(SegmentationTraining, "update", update)
+        if where == "test":
+            patch.setattr(SegmentationTraining, "scores", scores)
+        with pytest.raises(KeyboardInterrupt):
+            chosen()
+    assert (runs.folder(ready[1]) / "selection.json").exists()
+    record = chosen()
+    spec = read_spec(runs, ready[1])
+    assert isinstance(spec, Choice)
+    (best,) = (key for key in spec.candidates if str(record.selection["chosen"]).endswith(key))
+    assert record.results == {"segmentation.miou": plainly(runs, masks, best)["miou"]}

@@ -1,0 +1,66 @@
+"""Change one bit in a file that a run reads, and check that the run fails and names the file."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from harness.core.errors import DataError
+from harness.data.storage.beton import Beton
+from harness.execution.active_run import build_encoder
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.tracking.record import Record, Runs, write_spec
+from harness.training.checkpoint import save_encoder
+
+Tiny = tuple[Pretrain, Linear]
+
+
+@pytest.fixture
+def encoder(runs: Runs, tiny: Tiny, write: Callable[..., Record]) -> Path:
+    """Pretend that the pretraining is done, and return the file of its encoder."""
+    write(tiny[0], "done")
+    path = runs.folder(write_spec(runs, tiny[0])) / "encoder.safetensors"
+    save_encoder(path, build_encoder(tiny[0]))
+    return path
+
+
+def flip(path: Path, place: int) -> None:
+    """Change a bit as a faulty disk does, without changing the time of the file."""
+    before, content = path.stat(), bytearray(path.read_bytes())
+    content[place] ^= 1
+    with path.open("r+b") as file:
+        file.write(content)
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+def test_a_changed_encoder_fails_its_evaluation(runs: Runs, place: RunContext, tiny: Tiny, encoder: Path) -> None:
+    """Check that the evaluation is recorded as failed, and not as done or diverged."""
+    flip(encoder, encoder.stat().st_size // 2)
+    key = write_spec(runs, tiny[1])
+    with pytest.raises(DataError, match=re.escape(f"{encoder} has changed since it was written")):
+        execute(key, place)
+    record = runs.read(key)
+    assert record is not None
+    assert record.state == "failed"
+    assert f"harness retire {tiny[1].subject}" in str(record.error)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("encoder")
+def test_each_run_of_a_process_checks_the_images(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+    """Check that damage is noticed although an earlier run of the same process has found the image intact."""
+    file = shutil.copytree(Path(place.data) / "digits", tmp_path / "digits") / "train.beton"
+    place = replace(place, data=str(tmp_path))
+    assert execute(write_spec(runs, tiny[1]), place).state == "done"
+    flip(file, int(Beton(file).starts[0]))
+    with pytest.raises(DataError, match=r"train\.beton: these images have changed"):
+        execute(write_spec(runs, replace(tiny[1], epochs=2)), place)

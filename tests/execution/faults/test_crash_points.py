@@ -1,0 +1,142 @@
+"""End a pretraining and its evaluation at every operation that changes a file, resume them, and compare all results.
+
+The process ends without cleaning up: before the operation, after it, or after it with torn files. A torn file has lost
+half of the bytes that were written since its last fsync, as after a power failure. Leases are never synced, so they are
+always torn in this case. The loss of names in a folder that was not synced is not simulated.
+"""
+
+from __future__ import annotations
+
+import io
+import itertools
+import os
+import shutil
+import traceback
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from multiprocessing import get_context
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.execution import local_copies, run_observer
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import run_key
+from harness.tracking import lease
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import Runs, write_spec
+from tests.support.runs.small_pretrainings import BYOL, pretrain
+
+Tiny = tuple[Pretrain, Linear]
+OPERATIONS = ("fsync", "replace", "rename", "link", "unlink", "mkdir", "rmdir")
+CRASHED = 77  # the exit code of a process that has reached its crash point
+IMAGES, BATCH = 12, 4  # three updates, so that a checkpoint is deleted too
+
+
+class Crash:
+    """Ends this process at the operation with the number `point`."""
+
+    def __init__(self, folder: Path, point: int, how: str) -> None:
+        self._folder, self._left, self._how = folder, point, how
+        self._synced: dict[int, int] = {}  # for each inode, its size at the last fsync
+
+    def install(self) -> None:
+        for module, name in (*((os, name) for name in OPERATIONS), (io, "open")):
+            setattr(module, name, self._counted(name, getattr(module, name)))
+
+    def _counted(self, name: str, call: Callable[..., Any]) -> Callable[..., Any]:
+        def operation(*arguments: Any, **options: Any) -> Any:
+            mode = (*arguments, options.get("mode", "r"))[1] if name == "open" else ""
+            if mode in ("r", "rb"):
+                return call(*arguments, **options)
+            self._left -= 1
+            # a file is torn in the middle of its fsync, because nothing can be lost afterwards
+            if self._left < 0 and (self._how == "before" or (self._how, name) == ("torn", "fsync")):
+                self._end()
+            try:
+                result = call(*arguments, **options)
+                if name == "fsync":
+                    found = os.fstat(arguments[0])
+                    self._synced[found.st_ino] = found.st_size
+                elif name == "open" and not result.tell():  # a new file may get the inode of a deleted one
+                    self._synced[os.fstat(result.fileno()).st_ino] = 0
+                return result
+            finally:
+                if self._left < 0:
+                    self._end()
+
+        return operation
+
+    def _end(self) -> None:
+        if self._how == "torn":
+            for path in filter(Path.is_file, self._folder.rglob("*")):
+                found = path.stat()
+                os.truncate(path, (self._synced.get(found.st_ino, 0) + found.st_size) // 2)
+        os._exit(CRASHED)
+
+
+def outcome(specs: Tiny, place: RunContext) -> list[object]:
+    """Execute both runs, and return their results, notes, curves and weights."""
+    runs, found = Runs(Path(place.runs)), list[object]()
+    for spec in specs:
+        record = execute(write_spec(runs, spec), place)
+        assert record.state == "done"
+        curve = [(point.step, point.metrics) for point in MetricLog(runs.folder(record.key) / "spool.jsonl").read()]
+        choice = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
+        found += [record.results, choice, record.flags, list(record.notes), curve]
+    return [*found, (runs.folder(run_key(specs[0])) / "encoder.safetensors").read_bytes()]
+
+
+def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
+    """Execute both runs in a copy of this process; return False if they finish before the crash point."""
+    if not (child := os.fork()):
+        try:
+            crash.install()
+            outcome(specs, place)
+            os._exit(0)
+        finally:
+            traceback.print_exc()
+            os._exit(1)
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    assert code in (0, CRASHED)
+    return code == CRASHED
+
+
+def try_every_point(specs: Tiny, place: RunContext, how: str) -> Counter[str]:
+    """Crash and resume at each point; count the points, and the torn leases that were left."""
+    patch, folder, seen = pytest.MonkeyPatch(), Path(place.runs), Counter[str]()
+    patch.setattr(local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), excerpt=IMAGES))
+    patch.setattr(run_observer, "EVERY_SECONDS", 0.0)  # the operations must not depend on the speed of the machine
+    patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
+    if how == "torn":  # a torn lease names no process, so it has to expire
+        patch.setattr(lease, "TIMEOUT_SECONDS", 0.0)
+    undisturbed = outcome(specs, place)
+    for point in itertools.count():
+        shutil.rmtree(folder)
+        if not crashes(specs, place, Crash(folder, point, how)):
+            break
+        seen["points"] += 1
+        seen["torn leases"] += sum(not lease.read_owner(one.parent) for one in folder.glob("*/attempt-*/lease.json"))
+        assert outcome(specs, place) == undisturbed, f"operation {point}"
+    return seen
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("how", ["before", "after", "torn"])
+def test_no_crash_changes_a_result(how: str, tiny: Tiny, place: RunContext) -> None:
+    """Check that results, curves and weights are the same to the bit, at whichever operation the process has died."""
+    subject = pretrain(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
+    specs = subject, replace(tiny[1], subject=run_key(subject), batch=BATCH)
+    # the process of the tests cannot be forked, because earlier tests have started threads in it
+    with get_context("spawn").Pool(1) as pool:
+        seen = pool.apply(try_every_point, (specs, replace(place, checkpoint_seconds=0.0), how))
+    print(f"{how}: {dict(seen)}")
+    assert seen["points"] > 100
+    assert bool(seen["torn leases"]) == (how == "torn")

@@ -1,0 +1,90 @@
+"""Check that full or read-only storage gives one clear error and no loss of data, and that runs can resume."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.execution import run
+from harness.execution.context import RunContext
+from harness.execution.run import DiskFullError, execute
+from harness.execution.run_observer import RunObserver
+from harness.planning.site import check_writable, read_site
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.tracking.record import Record, Runs, write_spec
+from harness.training.checkpoint import Checkpoints
+from tests.support import small_disk
+
+Tiny = tuple[Pretrain, Linear]
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> Iterator[Path]:
+    """Mount a file system of 6 MB."""
+    yield from small_disk(tmp_path / "small", megabytes=6)
+
+
+def fill(folder: Path) -> None:
+    """Fill the file system completely."""
+    with (folder / "filler").open("ab", buffering=0) as file:
+        while free := os.statvfs(folder).f_bavail * os.statvfs(folder).f_frsize:
+            file.write(b"0" * free)
+
+
+@pytest.fixture(scope="module")
+def undisturbed(data: Path, tiny: Tiny, tmp_path_factory: pytest.TempPathFactory) -> Record:
+    """Return the record of a run that always had enough space."""
+    runs = Runs(tmp_path_factory.mktemp("undisturbed"))
+    return execute(write_spec(runs, tiny[0]), RunContext(runs=str(runs.path), data=str(data), commit="test"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("where", ["checkpoint", "spool", "record"])
+def test_a_full_disk(
+    where: str, small: Path, place: RunContext, tiny: Tiny, undisturbed: Record, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a run reports a full disk and, once there is space, ends with the results of an undisturbed run."""
+    there = Runs(small / "runs")
+    key = write_spec(there, tiny[0])
+    place = replace(place, runs=str(there.path), checkpoint_seconds=0.0)
+
+    def full_before(owner: object, name: str, due: Callable[..., bool]) -> None:
+        real = getattr(owner, name)
+
+        def instead(*arguments: object, **named: object) -> object:
+            if due(*arguments):
+                fill(small)
+            return real(*arguments, **named)
+
+        monkeypatch.setattr(owner, name, instead)
+
+    if where == "checkpoint":
+        full_before(Checkpoints, "save", lambda _, step, __: step == 20)
+    elif where == "spool":
+        full_before(RunObserver, "report", lambda _, step, __: step == 12)
+    else:
+        full_before(run, "replace", lambda *_: True)  # the disk is full when the final record is written
+    with pytest.raises(DiskFullError, match="no space is left"):
+        execute(key, place)
+    monkeypatch.undo()
+    assert not list((small / "runs").rglob("*lease*"))
+    (small / "filler").unlink()
+    again = execute(key, place)
+    assert again.state == "done"
+    assert again.results == undisturbed.results
+    assert not [path for path in (small / "runs").rglob(".*") if path.is_file()], "partial files must be deleted"
+
+
+def test_a_read_only_home(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a read-only results folder is reported before any training, and that the error names HARNESS_HOME."""
+    subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
+    monkeypatch.setenv("HARNESS_HOME", str(small / "home"))
+    with pytest.raises(ConfigError, match=r"HARNESS_HOME=.* cannot be written \(Read-only file system\)"):
+        check_writable(read_site())

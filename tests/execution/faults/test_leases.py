@@ -1,0 +1,81 @@
+"""Check that a process leaves a run alone if another process is executing it, has finished it or takes it over."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.execution.run_observer import RunObserver
+from harness.planning.plan import status
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.tracking import attempt
+from harness.tracking.attempt import Attempt, BusyError, TakenOverError
+from harness.tracking.record import Record, Runs, write_spec
+
+Tiny = tuple[Pretrain, Linear]
+
+
+def test_a_run_of_another_process_is_left_alone(
+    runs: Runs, place: RunContext, tiny: Tiny, hold: Callable[[str], Attempt]
+) -> None:
+    """Check that a run does not start while another process works on it, and that the run can start afterwards."""
+    key = write_spec(runs, tiny[0])
+    other = hold(key)
+    with pytest.raises(BusyError):
+        execute(key, place)
+    assert runs.folder(key) == other.folder
+    other.release()
+    assert execute(key, place).state == "done"
+    assert not list(runs.base(key).rglob("*lease*")), "the lease must be released"
+
+
+def test_a_finished_run_is_not_repeated(
+    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a run that another sweep has finished since planning is not executed again."""
+    key = write_spec(runs, tiny[0])
+    first = execute(key, place)
+    monkeypatch.setattr("harness.execution.run._work", lambda *_: pytest.fail("the run was executed again"))
+    assert execute(key, place) == first
+
+
+def test_a_process_without_its_run_stops(
+    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
+) -> None:
+    """Check that a process stops at its next report if another process has taken over its run."""
+    key = write_spec(runs, tiny[0])
+    report, taken = RunObserver.report, list[Attempt]()
+
+    def lose(watched: RunObserver, step: int, metrics: dict[str, float]) -> None:
+        if step == 5:
+            with monkeypatch.context() as elsewhere:
+                elsewhere.setattr(attempt, "abandoned", lambda _: True)
+                taken.append(hold(key))
+        report(watched, step, metrics)
+
+    monkeypatch.setattr(RunObserver, "report", lose)
+    with pytest.raises(TakenOverError):
+        execute(key, place)
+    record = runs.read(key)
+    assert record is not None
+    assert record.state == "running", "only the new owner may write the final record"
+    assert runs.folder(key) == taken[0].folder
+    assert (runs.base(key) / "attempt-1" / "spool.jsonl").read_text().count("\n") == 4
+
+
+def test_the_status_depends_on_the_lease(
+    runs: Runs, tiny: Tiny, write: Callable[..., Record], hold: Callable[[str], Attempt]
+) -> None:
+    """Check that a run that has begun is `running` while a process works on it, and `interrupted` otherwise."""
+    record = write(tiny[0], "running")
+    assert status(runs, record.key, tiny[0]) == "interrupted"
+    owner = hold(record.key)
+    assert status(runs, record.key, tiny[0]) == "running"
+    owner.release()
+    assert status(runs, record.key, tiny[0]) == "interrupted"
+    (runs.folder(record.key) / "record.json").write_text('{"state": "splendid"}')
+    assert status(runs, record.key, tiny[0]) == "unreadable"

@@ -1,0 +1,159 @@
+"""Check which data a run has saved after a request to stop, and how the run resumes."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+import torch.multiprocessing
+
+from harness.evaluation.linear import LinearEvaluation
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.execution.standalone import train
+from harness.planning.plan import status
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.run_key import plain, run_key
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import Runs, write_spec
+from harness.training.loop import Stopped
+from tests.support.processes import Child
+from tests.support.ranks import on_two_ranks
+
+Tiny = tuple[Pretrain, Linear]
+UPDATES, SEEN = 40, 5
+
+
+def curve(folder: Path) -> list[tuple[int, dict[str, float]]]:
+    return [(point.step, point.metrics) for point in MetricLog(folder / "spool.jsonl").read()]
+
+
+def checkpoints(folder: Path) -> list[str]:
+    return sorted(path.name for path in (folder / "checkpoints").iterdir())
+
+
+@pytest.mark.slow
+def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> None:
+    """Check that `harness train` exits with 143 on SIGTERM, and that the run can then be completed."""
+    spec = replace(tiny[0], schedule=replace(tiny[0].schedule, epochs=UPDATES // 20))
+    (tmp_path / "spec.json").write_text(json.dumps(plain(spec)))
+    runs, key = Runs(tmp_path / "home" / "runs"), run_key(spec)
+    words = ["train", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
+    command = [sys.executable, "-m", "harness", *words]
+
+    with Child(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.until(lambda: len(curve(runs.folder(key))) >= SEEN, every_s=0.02)
+        process.send_signal(signal.SIGTERM)
+        _, said = process.communicate(timeout=60)
+    assert process.returncode == 143, said
+    (newest,) = checkpoints(runs.folder(key))[-1:]
+    at = int(newest.removeprefix("checkpoint-").removesuffix(".pt"))
+    assert SEEN <= at < UPDATES
+    assert f"stopped at update {at};" in said
+    assert "stopped at once" not in said, "the process had time to save its progress"
+    assert "the same command resumes" in said
+    assert status(runs, key, spec) == "interrupted"
+    assert not list(runs.base(key).rglob("*lease*"))
+
+    assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "home", data) == 0
+    assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "whole", data) == 0
+    undisturbed = Runs(tmp_path / "whole" / "runs")
+    record, whole = runs.read(key), undisturbed.read(key)
+    assert record is not None
+    assert whole is not None
+    assert (record.state, record.results, record.flags) == ("done", whole.results, whole.flags)
+    assert curve(runs.folder(key)) == curve(undisturbed.folder(key))
+    encoders = [(home.folder(key) / "encoder.safetensors").read_bytes() for home in (runs, undisturbed)]
+    assert encoders[0] == encoders[1]
+    _, forgotten = MetricLog(runs.folder(key) / "spool.jsonl").history()
+    assert forgotten == 0, "a resumed run must not repeat any update"
+
+
+def test_a_stop_file_ends_a_run(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+    """Check that a stop file makes a run save a checkpoint and end, and that the resumed run loses nothing."""
+    key, stop = write_spec(runs, tiny[0]), tmp_path / "stop"
+    stop.touch()
+    with pytest.raises(Stopped) as end:
+        execute(key, replace(place, stop=str(stop), checkpoint_seconds=3600.0))
+    assert end.value.step == 1
+    assert checkpoints(runs.folder(key)) == ["checkpoint-000000001.pt"]
+    assert status(runs, key, tiny[0]) == "interrupted"
+    assert not (runs.folder(key) / "traceback.txt").exists()
+    stop.unlink()
+    record = execute(key, replace(place, stop=str(stop)))
+    other = Runs(tmp_path / "undisturbed")
+    whole = execute(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
+    assert (record.state, record.results) == ("done", whole.results)
+    assert curve(runs.folder(key)) == curve(other.folder(key))
+
+
+def rank_main(_rank: int, place: RunContext, key: str) -> str:
+    """Execute the run on one of two ranks and return the name of the exception that ended it."""
+    try:
+        execute(key, place)
+    except Exception as error:  # the test checks the type of the exception
+        return type(error).__name__
+    return "its end"
+
+
+@pytest.mark.slow
+def test_rank_0_stops_all_ranks(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+    """Check that after a stop request rank 0 saves and stops, and the other rank fails at its next collective."""
+    encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    write_spec(runs, encoder)
+    spec = replace(tiny[1], subject=run_key(encoder))
+    key, stop = write_spec(runs, spec), tmp_path / "stop"
+    stop.touch()
+    place = replace(place, stop=str(stop), checkpoint_seconds=3600.0)
+    told = on_two_ranks(rank_main, place, key)
+    assert told[0] == "Stopped"
+    assert told[1] != "Stopped"
+    assert checkpoints(runs.folder(key)) == ["checkpoint-000000001.pt"]
+    assert status(runs, key, spec) == "interrupted"
+
+
+@pytest.fixture
+def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+    """Return a request to stop: a list whose only value becomes true at the 12th update of a linear evaluation."""
+    given, made = [False], LinearEvaluation.update
+
+    def update(self: LinearEvaluation, step: int, batch: Any) -> None:
+        given[0] = given[0] or step == 11
+        made(self, step, batch)
+
+    monkeypatch.setattr(LinearEvaluation, "update", update)
+    return given
+
+
+@pytest.mark.usefixtures("kept_checkpoints")
+def test_companions_stop_together(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]) -> None:
+    """Check that jointly trained evaluations stop at the same update, and end with the results of separate runs."""
+    encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    first = replace(tiny[1], subject=run_key(encoder))
+    both = (first, replace(first, logit_clip=2.0, logit_penalty=0.05))
+    other = Runs(tmp_path / "alone")
+    for each in (runs, other):
+        write_spec(each, encoder)
+    keys = [write_spec(runs, spec) for spec in both]
+    with pytest.raises(Stopped, match="update 12"):
+        execute(keys[0], place, keys[1:], lambda: asked[0])
+    for key, spec in zip(keys, both, strict=True):
+        assert checkpoints(runs.folder(key))[-1] == "checkpoint-000000012.pt"
+        assert status(runs, key, spec) == "interrupted"
+    execute(keys[0], place, keys[1:])
+    for key, spec in zip(keys, both, strict=True):
+        record, alone = runs.read(key), execute(write_spec(other, spec), replace(place, runs=str(other.path)))
+        assert record is not None
+        assert record.results == alone.results
+        last = [torch.load(max((each.folder(key) / "checkpoints").iterdir())) for each in (runs, other)]
+        for mine, theirs in zip(last[0]["state"]["heads"], last[1]["state"]["heads"], strict=True):
+            assert all(torch.equal(mine[name], theirs[name]) for name in theirs)
+        assert curve(runs.folder(key)) == curve(other.folder(key))

@@ -1,0 +1,89 @@
+"""Check that one Python file and one YAML file are enough to add an evaluation whose results appear in a table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.specs.base import DECLARATIONS, METRICS, kinds, register
+from harness.tracking.record import Runs, write_spec
+from tests.support import copy_declarations
+
+EVALUATION = """
+kind: nearest_mean
+evaluation: toy
+evaluation_version: 1
+data: {dataset: digits, train: train, select: valid, test: test, image_size: 16}
+"""
+TABLE = """
+table: toy
+question: How much does an encoder know before it is trained?
+recipe: byol_r50_300ep
+seeds: [0]
+evaluate: nearest_mean
+cells:
+  - {id: random, untrained: true}
+"""
+LAYOUT = """
+table: toy
+caption: The nearest mean of untrained features
+metrics: [toy.top1]
+columns: {encoder: Encoder}
+rows:
+  - {cell: random, encoder: untrained}
+paper: {random: {toy.top1: {mean: 90.0}}}
+source: none
+"""
+
+
+@pytest.fixture
+def _registered() -> Iterator[None]:
+    """Register the toy evaluation for one test; for real evaluations, this happens when their file is loaded."""
+    registries = (kinds(), DECLARATIONS, METRICS)
+    before = [dict(registry) for registry in registries]
+    register(import_module("tests.support.runs.nearest_mean").NearestMean)
+    yield
+    for registry, known in zip(registries, before, strict=True):
+        registry.clear()
+        registry.update(known)
+
+
+@pytest.mark.usefixtures("_registered")
+def test_a_toy_evaluation_from_its_cell_to_its_number(
+    tmp_path: Path, data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a toy evaluation is planned, executed and printed in a table, although no other code mentions it."""
+    root, home = tmp_path / "checkout", tmp_path / "home"
+    copy_declarations(root)
+    for file, text in (
+        ("experiments/evaluations/nearest_mean.yaml", EVALUATION),
+        ("experiments/tables/tabletoy.yaml", TABLE),
+        ("tables/tabletoy.yaml", LAYOUT),
+    ):
+        (root / file).write_text(text)
+    monkeypatch.chdir(root)
+    for name, value in (("ROOT", root), ("HOME", home), ("DATA", data)):
+        monkeypatch.setenv(f"HARNESS_{name}", str(value))
+
+    (member,) = expand("toy", "laptop").members
+    assert main(["plan", "toy", "--json"]) == 0
+    (planned,) = json.loads(capsys.readouterr().out)["runs"]
+    assert (planned["kind"], planned["key"]) == ("nearest_mean", member.evaluation_key)
+
+    runs = Runs(home / "runs")
+    write_spec(runs, member.subject)
+    key = write_spec(runs, member.evaluation)
+    record = execute(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    assert (record.state, key) == ("done", member.evaluation_key)
+    assert record.results["toy.top1"] > 50, "this evaluation must tell most digits apart"
+
+    assert main(["report", "toy"]) == 0
+    assert f"{record.results['toy.top1']:.1f}" in capsys.readouterr().out

@@ -1,0 +1,177 @@
+"""Run every kind of run on a simulated accelerator, which refuses the operations that a GPU would refuse."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from contextlib import nullcontext, suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+from safetensors.torch import load_file
+
+from harness.config.expand import expand
+from harness.data.preparation.prepare import prepare
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.interop.exchange import export_encoder
+from harness.models.resnet import ResNet
+from harness.planning.site import Site
+from harness.specs.base import Spec
+from harness.specs.choice import Choice
+from harness.specs.linear import Linear
+from harness.specs.logistic import Logistic
+from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.run_key import run_key
+from harness.tracking.record import Record, Runs, write_spec
+from harness.training.loop import Stopped
+from tests.support.ranks import on_two_ranks
+
+if torch.cuda.is_available():
+    pytest.skip("the simulated accelerator would replace CUDA", allow_module_level=True)
+
+PRETRAININGS = ("byol", "simclr", "constant target", "stop-gradient target", "raft", "batch-normalised", "supervised")
+SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+CELLS = {  # the pretrainings of these table cells cover every objective and every kind of target network
+    "byol": ("5b", "byol"),
+    "simclr": ("5b", "simclr"),
+    "constant target": ("5a", "constant"),
+    "stop-gradient target": ("5a", "stop_gradient"),
+    "raft": ("raft1", "raft_lp"),
+    "batch-normalised": ("20", "batch"),
+    "supervised": ("9", "supervised_50x1"),
+    "linear": ("5b", "byol"),
+    "logistic": ("3", "linear_byol_cifar10"),
+    "finetune": ("2a", "byol_1pct"),
+    "segmentation": ("4a", "byol_segmentation"),
+    "detection": ("4a", "byol_detection"),
+    "depth": ("4b", "byol"),
+}
+
+
+def small(spec: Spec) -> Spec:
+    """Return a run's spec, shortened to a few updates; evaluations get an untrained encoder."""
+    if isinstance(spec, Pretrain):
+        large = {"update_batch": 512, "statistics_batch": 512}  # few updates, because the simulated device is slow
+        return replace(spec, schedule=replace(spec.schedule, epochs=1, warmup_epochs=0, **large))
+    changes: dict[str, object] = {"steps": 2, "batch": 4, "crop": 17, "warmup_steps": 0, "samples": 8, "epochs": 1}
+    if isinstance(spec, Linear):
+        changes = {"batch": 256, "epochs": 1}
+    known = {name: value for name, value in changes.items() if isinstance(getattr(spec, name, None), int)}
+    if isinstance(spec, Logistic):
+        known = {"strengths": replace(spec.strengths, count=3, low=1.0)}  # fits with weaker ones converge slowly
+    return replace(spec, subject=run_key(SUBJECT), **known)  # type: ignore[arg-type]
+
+
+def runs_of(kind: str) -> list[Spec]:
+    """Return the runs with which one kind of run is tested, in the order of their execution."""
+    (member,) = expand(CELLS[kind][0], "laptop", 1, CELLS[kind][1]).members
+    if not isinstance(member.evaluation, Choice):
+        return [small(member.subject if kind in PRETRAININGS else member.evaluation)]
+    tried = [small(one) for one in member.candidates[:2]]
+    chosen = replace(member.evaluation, subject=run_key(SUBJECT), candidates=tuple(run_key(one) for one in tried))
+    return [*tried, chosen]
+
+
+@pytest.fixture(scope="module")
+def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
+    """Execute runs of all kinds on the simulated accelerator, and return the folder that holds their records.
+
+    Each run is stopped after its first update and resumed.
+    """
+    from tests.support.accelerator import DEVICE  # noqa: PLC0415  # only for machines without a GPU
+
+    folder = tmp_path_factory.mktemp("kinds")
+    for kind in CELLS:
+        runs = Runs(folder / kind / "runs")
+        context = RunContext(runs=str(runs.path), data=str(data), commit="test", device=str(DEVICE))
+        write_spec(runs, SUBJECT)
+        for spec in runs_of(kind):
+            prepare(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
+            key = write_spec(runs, spec)
+            with suppress(Exception):  # the tests read errors from the run's record
+                try:
+                    execute(key, context, stop_requested=lambda: True)
+                except Stopped as stop:
+                    (runs.base(key) / "stopped").write_text(str(stop.step))
+                    execute(key, context)
+    return folder
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)  # the first test executes all kinds of runs
+@pytest.mark.parametrize("kind", CELLS)
+def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
+    """Check that a run of each kind works on one device, from the first batch to the results, and can be resumed."""
+    runs = Runs(carried_out / kind / "runs")
+    for spec in runs_of(kind):
+        record = runs.read(run_key(spec))
+        assert record is not None
+        assert (record.state, record.notes, record.error) == ("done", (), None)
+        assert all(math.isfinite(value) for value in record.results.values())
+        # A run that only tests the best candidate makes no updates, so it cannot be stopped after its first update.
+        only_tests = isinstance(spec, Choice) and spec.retrain is None
+        assert (runs.base(record.key) / "stopped").exists() != only_tests
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", PRETRAININGS)
+def test_exported_encoder_needs_no_device(kind: str, carried_out: Path, tmp_path: Path) -> None:
+    """Check that an encoder trained on the simulated device is exported to a file that other machines can load."""
+    (spec,) = runs_of(kind)
+    assert isinstance(spec, Pretrain)
+    site = Site(home=carried_out / kind, data=tmp_path, tracking_uri="")
+    export_encoder(run_key(spec), "safetensors", tmp_path / "encoder.safetensors", site, lambda _: None)
+    ResNet(spec.model.encoder, spec.model.width).load_state_dict(load_file(tmp_path / "encoder.safetensors"))
+
+
+def rank_main(rank: int, folder: Path, data: Path, specs: list[Spec], stop_at: int | None) -> None:
+    """Execute the runs on one of two ranks, which communicate through the accelerator's own backend only."""
+    from tests.support.accelerator import DEVICE  # noqa: PLC0415
+
+    context = RunContext(runs=str(folder), data=str(data), commit="test", device=str(DEVICE))
+    looks = itertools.count(1)
+    for spec in specs:
+        with suppress(Stopped if rank == 0 else RuntimeError) if stop_at else nullcontext():
+            execute(run_key(spec), context, stop_requested=lambda: next(looks) == stop_at)
+
+
+def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int | None = None) -> list[Record]:
+    """Execute runs on two ranks, optionally stopping them early, and return their records."""
+    runs = Runs(folder)
+    keys = [write_spec(runs, spec) for spec in specs]
+    on_two_ranks(rank_main, folder, data, specs, stop_at, accelerator=True)
+    return [record for key in keys if (record := runs.read(key))]
+
+
+@pytest.mark.long
+def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
+    """Check that every kind of run works on several GPUs."""
+    specs = [spec for kind in CELLS for spec in runs_of(kind)]
+    for spec in specs:
+        prepare(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
+    write_spec(Runs(tmp_path), SUBJECT)
+    records = carried_out_by_two(tmp_path, data, specs)
+    assert [(record.key, record.state, record.error) for record in records] == [
+        (run_key(spec), "done", None) for spec in specs
+    ]
+    assert all(math.isfinite(value) for record in records for value in record.results.values())
+
+
+@pytest.mark.slow
+def test_resumption_on_two_ranks(tiny: tuple[Pretrain, Linear], tmp_path: Path, data: Path) -> None:
+    """Check that a pretraining on two ranks, stopped near its end and resumed, gives the same results as on one."""
+    subject, evaluation = tiny
+    # A large learning rate would amplify rounding errors with every update.
+    optimizer = replace(subject.optimizer, base_lr=0.01 * subject.optimizer.base_lr)
+    schedule = replace(subject.schedule, update_batch=256, statistics_batch=256)  # 5 updates
+    subject = replace(subject, optimizer=optimizer, schedule=schedule)
+    evaluation = replace(evaluation, subject=run_key(subject), batch=256)
+    carried_out_by_two(tmp_path / "two", data, [subject], stop_at=4)
+    resumed = carried_out_by_two(tmp_path / "two", data, [subject, evaluation])
+    assert [(record.state, record.environment["world"]) for record in resumed] == [("done", 2)] * 2
+    context = RunContext(runs=str(tmp_path / "one"), data=str(data), commit="test")
+    alone = execute(write_spec(Runs(tmp_path / "one"), subject), context)
+    assert resumed[0].results == pytest.approx(alone.results, rel=1e-3)

@@ -1,0 +1,141 @@
+"""Check the comparison between compiled and uncompiled updates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor
+
+from harness.execution import compile_check
+from harness.execution.compile_check import UpdateCheck, compare
+from harness.models.byol_networks import MLP
+from harness.models.norm import norms
+from harness.training import compilation
+from harness.training.compilation import TOLERANCES
+from harness.training.distributed import Ranks
+from harness.training.state import State, SupervisedState, build_state
+from harness.training.step import Plan, update
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
+
+CPU = torch.device("cpu")
+
+
+def checked(
+    backend: Any, precision: Any = "float64", fault: Callable[[State], object] = lambda _: None
+) -> tuple[UpdateCheck, State]:
+    """Compare compiled and plain updates of a new BYOL network; return the result and the training state.
+
+    `fault` is applied to the state after each compiled update.
+    """
+    spec = pretrain(BYOL, precision=precision)
+    ranks, plan = Ranks.join(8, 8), Plan(spec, IMAGES)
+    state = build_state(spec, CPU, ranks)
+    first, second = (view.to(state.dtype) for view in noise(8))
+
+    def make(made: State | SupervisedState, number: int) -> Tensor:
+        assert isinstance(made, State)
+        loss = update(made, plan, number, [(first, second)], ranks)[0]
+        if made.views_together:
+            fault(made)
+        return loss
+
+    return compare(state, make, backend), state
+
+
+@pytest.mark.slow
+def test_both_variants_agree() -> None:
+    """Check that compiled and plain updates agree, and that comparing them does not change the training state."""
+    found, state = checked("eager")
+    assert found.agrees("float64")
+    assert found.gradient_difference > 0, "the variants must have computed differently"
+    assert min(found.plain_update_s, found.compiled_update_s) > 0
+    fresh = build_state(pretrain(BYOL, precision="float64"), CPU, Ranks.join(8, 8))
+    assert (state.updates, state.views_together) == (0, False)
+    assert all(torch.equal(p, q) for p, q in zip(state.parameters(), fresh.parameters(), strict=True))
+
+
+@pytest.mark.slow
+def test_a_compiler_with_wrong_results_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a compiler whose results are off by 1 % is detected at the first update."""
+    monkeypatch.setattr(compile_check, "UPDATES", 1)
+    monkeypatch.setattr(compilation, "BLOCKS", (MLP,))  # compiling all blocks would take 15 s
+
+    def backend(graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
+        def run(*args: Tensor) -> Any:
+            return tuple(out * 1.01 if out.is_floating_point() and out.ndim == 2 else out for out in graph(*args))
+
+        return run
+
+    assert not checked(backend)[0].agrees("float64")
+
+
+def views_together(state: State, _backend: object) -> None:
+    """Let the networks process both views in one batch, as compiled networks do, but compile nothing."""
+    state.join_views()
+
+
+def lose_statistics(state: State) -> None:
+    """Reset the running statistics, as if the update had not changed them."""
+    for layer in (layer for network in state.networks for layer in norms(network)):
+        layer.running_mean.zero_()
+        layer.running_var.fill_(1)
+
+
+def move_target_twice(state: State) -> None:
+    """Move the target network a second time, as a faulty update would."""
+    state.target.update(state.online, BYOL["tau_base"])
+
+
+@pytest.mark.slow
+def test_wrong_statistics_and_target_weights_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that wrong running statistics and target weights are found, even with bfloat16's tolerance.
+
+    Updates that process both views together take the place of compiled updates, because no fault is due to a compiler.
+    """
+    monkeypatch.setattr(compile_check, "UPDATES", 1)
+    monkeypatch.setattr(compile_check, "compile_networks", views_together)
+    found, _ = checked("eager", "bfloat16", lambda state: (lose_statistics(state), move_target_twice(state)))
+    tolerance = TOLERANCES["bfloat16"]
+    assert not found.agrees("bfloat16")
+    assert [name for name, off in found.differences.items() if off > tolerance] == [
+        "running statistics",
+        "target network",
+    ]
+
+
+def test_a_gradient_of_the_wrong_length_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a gradient that is a fifth too short is found, although rounding may turn it by more than that."""
+    monkeypatch.setattr(compile_check, "UPDATES", 1)
+    monkeypatch.setattr(compile_check, "compile_networks", views_together)
+    found, _ = checked("eager", "float32", lambda state: [one.grad.mul_(0.8) for one in state.parameters()])
+    assert found.gradient_difference < TOLERANCES["bfloat16"]
+    assert not found.agrees("bfloat16")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("damped", [True, False])
+def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the paper's network passes in bfloat16 if only its rounding differs, thanks to smaller residuals.
+
+    Compiled kernels do not round their intermediate results. An update in float32 takes their place here.
+    """
+    monkeypatch.setattr(compile_check, "compile_networks", views_together)
+    if not damped:
+        monkeypatch.setattr(compile_check, "damp_residuals", lambda _: None)
+        monkeypatch.setattr(compile_check, "UPDATES", 1)
+    spec, ranks = pretrain(BYOL, update=16, statistics=16), Ranks.join(16, 16)
+    spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
+
+    def make(state: Any, number: int) -> Tensor:
+        plan = Plan(replace(spec, precision="float32" if state.views_together else "bfloat16"), IMAGES)
+        views = torch.randn(2, 16, 3, 64, 64, generator=torch.Generator().manual_seed(number))
+        return update(state, plan, plan.total // 2, [views.unbind()], ranks)[0]
+
+    found = compare(build_state(spec, CPU, ranks), make)
+    print(found.differences)
+    assert found.agrees("bfloat16") == damped

@@ -1,0 +1,175 @@
+"""Check that updates are compiled only if a trial has shown that compilation gives the same result and is faster."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock, patch
+
+import pytest
+import torch
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.execution import compile_check
+from harness.execution.compile_check import UpdateCheck, compile_where_proven
+from harness.models.resnet import Stem, recompute
+from harness.planning.cost_model import costs, speeds
+from harness.planning.machines import machine_named
+from harness.tracking.record import UPDATE_CHECKS, Runs, write_spec
+from harness.training import compilation
+from harness.training.distributed import Ranks
+from harness.training.pretraining import Pretraining, pretraining_task
+from harness.training.supervised import Supervised
+from tests.support.ranks import on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
+
+CPU = torch.device("cpu")
+
+
+@pytest.fixture(autouse=True)
+def _a_device_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Treat the CPU as a device that has a compiler."""
+    monkeypatch.setattr(compilation, "compiles_kernels", lambda _device: True)
+
+
+@pytest.fixture(params=[BYOL, SUPERVISED], ids=["byol", "supervised"])
+def task(request: pytest.FixtureRequest, digits: Dataset) -> Iterator[Pretraining | Supervised]:
+    """Return the task of a BYOL pretraining or of a supervised one; each test runs with both."""
+    made = pretraining_task(pretrain(request.param), digits, Ranks.join(8, 8))
+    yield made
+    made.close()
+
+
+def compiled(task: Pretraining | Supervised) -> bool:
+    """Return whether any part of a network is compiled."""
+    parts = [part for network in task.state.networks for part in network.modules()]
+    return any(part._compiled_call_impl is not None for part in parts)
+
+
+def checked(gradient: float, plain_s: float, compiled_s: float) -> UpdateCheck:
+    """Return a comparison of compiled and plain updates that differ only in the gradient, by the given amount."""
+    return UpdateCheck(
+        loss_difference=0.0,
+        gradient_difference=gradient,
+        length_difference=0.0,
+        statistics_difference=0.0,
+        target_difference=0.0,
+        plain_update_s=plain_s,
+        compiled_update_s=compiled_s,
+    )
+
+
+@pytest.mark.slow
+def test_the_first_run_compares_both_variants(
+    task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that the first run compares compiled and plain updates on noise, and stores the result for later runs."""
+    monkeypatch.setattr(compilation, "BLOCKS", (Stem,))  # test_update_check.py compiles whole networks
+    compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
+    (path,) = (tmp_path / UPDATE_CHECKS).iterdir()
+    assert json.loads(path.read_text())["found"]["gradient_difference"] < 1e-2
+    assert task.state.updates == 0
+
+
+def _without_compiler_on_rank_1(rank: int, runs: Runs) -> tuple[list[str], bool]:
+    """Return this rank's notes for the run's record, and whether the rank tried to compile."""
+    compilation.compiles_kernels = lambda _device: rank == 0
+    compilation.missing_compiler = lambda _device: "there is no gcc" if rank == 1 else None
+    # The original function need not be restored, because this process ends with the test.
+    compile_check.compare = tried = Mock(side_effect=NotImplementedError)
+    notes: list[str] = []
+    compile_where_proven(Mock(), "a-key", runs, CPU, notes.append)
+    return notes, tried.called
+
+
+def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
+    """Check that if one rank has no compiler, no rank compiles, and every rank notes the reason."""
+    assert on_two_ranks(_without_compiler_on_rank_1, Runs(tmp_path / "runs")) == [(["there is no gcc"], False)] * 2
+
+
+def _wrong_on_rank_1(rank: int) -> UpdateCheck | None:
+    with patch.object(compile_check, "compare", return_value=checked(float(rank), 2.0, 1.0)):
+        return compile_check._trial(Mock(), pytest.fail, "eager")
+
+
+def test_the_worst_rank_decides() -> None:
+    """Check that a wrong result counts on all ranks, even if the first rank has a correct one."""
+    assert on_two_ranks(_wrong_on_rank_1) == [checked(1.0, 2.0, 1.0)] * 2
+
+
+def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining | Supervised, tmp_path: Path) -> None:
+    """Check that a run continues without compilation, and notes why, if compilation fails; later runs try again."""
+
+    def backend(*_: Any) -> Any:
+        raise NotImplementedError("no such kernel")
+
+    notes: list[str] = []
+    compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, notes.append, backend=backend)
+    assert [note.startswith("updates are not compiled, because a trial failed") for note in notes] == [True]
+    assert not compiled(task)
+    assert not (tmp_path / UPDATE_CHECKS).exists()
+
+
+@pytest.mark.parametrize(
+    ("gradient", "compiled_s", "uses", "says"),
+    [
+        (1e-5, 1.0, True, []),
+        (1e-5, 3.0, False, []),
+        (1.0, 1.0, False, ["gradient 1"]),
+        (math.nan, 1.0, False, ["nan"]),
+    ],
+    ids=["well", "slower", "wrong", "no number"],
+)
+def test_the_result_of_the_trial_applies_to_later_runs(
+    task: Pretraining | Supervised,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    gradient: float,
+    compiled_s: float,
+    uses: bool,
+    says: list[str],
+) -> None:
+    """Check that later runs use the first run's comparison of compiled and plain updates, and note a wrong gradient."""
+    found = checked(gradient, 2.0, compiled_s)
+    for known in (lambda *_: found, None):
+        monkeypatch.setattr(compile_check, "compare", known)
+        notes: list[str] = []
+        used = compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, notes.append, backend="eager")
+        assert compiled(task) == used == uses
+        assert [text in note for text, note in zip(says, notes, strict=True)] == [True] * len(says)
+
+
+@pytest.mark.parametrize(("gradient", "update_s"), [(1e-5, 1.0), (1.0, 2.0)], ids=["well", "wrong"])
+def test_the_planner_uses_the_measured_speed(
+    task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gradient: float, update_s: float
+) -> None:
+    """Check that until a run has finished, plans use the speed that was measured when compilation was tested."""
+    runs, machine = Runs(tmp_path / "runs"), machine_named("cpu", "here")
+    assert not speeds(runs, machine)
+    monkeypatch.setattr(compile_check, "compare", lambda *_: checked(gradient, 2.0, 1.0))
+    compile_where_proven(task, write_spec(runs, task.spec), runs, CPU, lambda _: None, backend="eager")
+    (tmp_path / UPDATE_CHECKS / "damaged.json").write_text("{")
+    (speed,) = speeds(runs, machine).values()
+    assert speed.tflops == pytest.approx(task.spec.work(costs(), {}).flops / task.total / update_s / 1e12)
+
+
+def test_runs_that_recompute_activations_have_their_own_trial(
+    task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that compilation is tested again for a run that recomputes activations."""
+    tried = []
+
+    def compare(*_given: object) -> UpdateCheck:
+        tried.append(task)
+        return checked(0.0, 1.0, 2.0)
+
+    monkeypatch.setattr(compile_check, "compare", compare)
+    for _ in range(2):
+        compile_where_proven(task, "key", Runs(tmp_path / "runs"), CPU, pytest.fail)
+    assert len(tried) == 1
+    recompute(task.state.networks)
+    compile_where_proven(task, "key", Runs(tmp_path / "runs"), CPU, pytest.fail)
+    assert len(tried) == 2

@@ -1,0 +1,282 @@
+"""Check that datasets are copied once to a node's own disk and verified, and that runs also work without a copy."""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from harness.core.errors import ConfigError, DataError
+from harness.data.storage.prepared_dataset import Dataset
+from harness.execution import local_copies
+from harness.execution.context import RunContext, requested_scratch
+from harness.execution.local_copies import dataset_of
+from harness.execution.run import execute
+from harness.execution.run_observer import RunObserver
+from harness.planning.site import read_site
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.tracking.record import Runs, write_spec
+
+
+@pytest.fixture
+def scratch(tmp_path: Path) -> Path:
+    """Return an empty folder that represents the node's own disk."""
+    folder = tmp_path / "scratch"
+    folder.mkdir()
+    return folder
+
+
+@pytest.fixture
+def shared(data: Path, tmp_path: Path) -> Path:
+    """Return a private copy of the prepared digits dataset, which a test may change."""
+    return Path(shutil.copytree(data, tmp_path / "data"))
+
+
+@pytest.fixture
+def observer(tmp_path: Path) -> RunObserver:
+    """Return an observer for a run that is never asked to stop."""
+    return RunObserver(tmp_path / "run", lambda: None)
+
+
+@pytest.fixture
+def opened(runs: Runs, shared: Path, scratch: Path, observer: RunObserver) -> Callable[..., Dataset]:
+    """Return a function that opens the digits dataset in the same way as a run."""
+
+    def opening(**changes: Any) -> Dataset:
+        place = RunContext(runs=str(runs.path), data=str(shared), commit="test", scratch=str(scratch))
+        return dataset_of("digits", replace(place, **changes), observer)
+
+    return opening
+
+
+def copies(scratch: Path) -> list[str]:
+    """Return the names of all files in the scratch folder except locks."""
+    return sorted(path.name for path in scratch.rglob("*") if path.is_file() and path.name != ".lock")
+
+
+def change(file: Path, pixels: int) -> str:
+    """Invert some bytes in the middle of a file and return its new SHA-256."""
+    content = bytearray(file.read_bytes())
+    middle = len(content) // 2
+    for at in range(middle, middle + pixels):
+        content[at] = 255 - content[at]
+    file.write_bytes(content)
+    return hashlib.sha256(content).hexdigest()
+
+
+def test_only_the_files_that_a_run_reads_are_copied(
+    opened: Callable[..., Dataset], shared: Path, scratch: Path, observer: RunObserver
+) -> None:
+    """Check that only files that a run reads are copied to the node's disk; a pretraining copies no test images."""
+    dataset = opened()
+    assert dataset.file("test") == "test.beton"
+    assert copies(scratch) == []
+    copy = dataset.beton("train+valid")
+    assert copies(scratch) == ["train.beton"]
+    assert copy.is_relative_to(scratch)
+    assert copy.read_bytes() == (shared / "digits" / "train.beton").read_bytes()
+    assert opened(scratch="").beton("train") == shared / "digits" / "train.beton"
+    assert observer.notes == []
+
+
+def test_a_run_reads_the_copy(
+    runs: Runs, shared: Path, scratch: Path, tiny: tuple[Pretrain, Linear], place: RunContext
+) -> None:
+    """Check that a run gives the same results with a local copy of its dataset, and replaces a damaged copy."""
+    spec = tiny[0]
+    place = replace(place, data=str(shared), scratch=str(scratch))
+    elsewhere = [Runs(runs.path.with_name(name)) for name in ("shared", "changed")]
+    record = execute(write_spec(runs, spec), place)
+    assert (copies(scratch), record.notes) == (["train.beton"], ())
+    key = write_spec(elsewhere[0], spec)
+    assert record.results == execute(key, replace(place, runs=str(elsewhere[0].path), scratch="")).results
+    change(next(scratch.rglob("train.beton")), 1000)
+    key, again = write_spec(elsewhere[1], spec), replace(place, runs=str(elsewhere[1].path))
+    with pytest.raises(DataError, match=r"train\.beton: these images have changed .*; if this is a copy"):
+        execute(key, again)
+    assert execute(key, again).results == record.results
+
+
+def test_an_original_is_never_discarded(shared: Path, place: RunContext) -> None:
+    """Check that a damaged dataset stays, even if it is prepared below the folder for copies."""
+    original = shared / "digits" / "train.beton"
+    for scratch in ("", str(shared), str(shared.parent)):
+        local_copies.discard_copy(original, replace(place, data=str(shared), scratch=scratch))
+    assert original.exists()
+
+
+def test_a_folder_that_others_can_write_is_not_read(scratch: Path, opened: Callable[..., Dataset]) -> None:
+    """Check that copies get a new private folder if other users can write to the old one, or have made a link."""
+    old = opened().beton("train").parents[2]
+    old.chmod(0o777)
+    (scratch / "other").mkdir(mode=0o700)
+    (scratch / f"harness-{os.getuid()}-0").symlink_to(scratch / "other")
+    new = opened().beton("train").parents[2]
+    assert new != old
+    assert (new.parent, new.lstat().st_mode) == (scratch, 0o40700)
+
+
+def test_the_name_of_the_folder_cannot_be_guessed(opened: Callable[..., Dataset]) -> None:
+    """Check that later runs find the folder of the copies, but that nobody can take its name in advance."""
+    first = opened().beton("train")
+    assert opened().beton("train") == first
+    shutil.rmtree(first.parents[2])
+    assert opened().beton("train") != first
+
+
+def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
+    """Check that if two trials start together on a node, one copies the dataset and the other waits for the copy."""
+    program = f"""
+import pathlib, time
+from harness.execution import local_copies
+from harness.execution.run_observer import RunObserver
+from harness.execution.context import RunContext
+made = local_copies.Copies._made
+def slowly(*given):
+    print("copying")
+    time.sleep(1)
+    return made(*given)
+local_copies.Copies._made = slowly
+watched = RunObserver(pathlib.Path({str(tmp_path)!r}), lambda: None)
+place = RunContext(runs="", data={str(shared)!r}, commit="test", scratch={str(scratch)!r})
+print("ready", flush=True)
+input()
+print(local_copies.dataset_of("digits", place, watched).beton("train"), watched.notes)
+"""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    both = [subprocess.Popen([sys.executable, "-c", program], text=True, **pipes) for _ in range(2)]  # type: ignore[call-overload]
+    for each in both:
+        assert each.stdout.readline() == "ready\n"
+    for each in both:
+        each.stdin.write("go\n")
+        each.stdin.flush()
+    said = sorted((each.communicate(timeout=120)[0].splitlines() for each in both), key=len)
+    (copy,) = scratch.rglob("train.beton")
+    assert said == [[f"{copy} []"], ["copying", f"{copy} []"]]
+    assert copies(scratch) == ["train.beton"]
+
+
+@pytest.mark.parametrize("torn", ["train.beton", ".train.beton.partial"])
+def test_a_truncated_copy_is_replaced(
+    torn: str, opened: Callable[..., Dataset], shared: Path, scratch: Path, observer: RunObserver
+) -> None:
+    """Check that a copy truncated by a killed process or a crash is replaced."""
+    copy = opened().beton("train")
+    copy.unlink()
+    copy.with_name(torn).write_bytes(b"torn")
+    assert opened().beton("train") == copy
+    assert copy.read_bytes() == (shared / "digits" / "train.beton").read_bytes()
+    assert copies(scratch) == ["train.beton"]
+    assert observer.notes == []
+
+
+def test_new_data_gets_a_new_copy(opened: Callable[..., Dataset], shared: Path, scratch: Path) -> None:
+    """Check that a dataset that is prepared again is copied again, but not if only a list of images was added."""
+    before = opened()
+    first = before.beton("train")
+    stated = before.manifest.files["train.beton"]
+    digest = change(shared / "digits" / "train.beton", 1)
+    files = before.manifest.files | {"train.beton": {**stated, "sha256": digest}}
+    replace(before.manifest, files=files).save(shared / "digits")
+    second = opened().beton("train")
+    assert second != first
+    assert hashlib.sha256(second.read_bytes()).hexdigest() == digest
+    lists = {**before.manifest.lists, "mine": before.manifest.lists["train"]}
+    replace(before.manifest, files=files, lists=lists).save(shared / "digits")
+    assert opened().beton("train") == second
+    assert copies(scratch) == ["train.beton", "train.beton"]
+
+
+def test_a_damaged_dataset_is_detected_while_copying(
+    opened: Callable[..., Dataset], shared: Path, scratch: Path
+) -> None:
+    """Check that a damaged dataset file is detected while copying, so that no run trains on it."""
+    change(shared / "digits" / "train.beton", 1)
+    with pytest.raises(
+        DataError, match=r"train.beton has changed since it was written.*harness prepare digits --check"
+    ):
+        opened().beton("train")
+    assert copies(scratch) == []
+
+
+def full(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
+    monkeypatch.setattr(local_copies.shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+
+
+def absent(_monkeypatch: pytest.MonkeyPatch, scratch: Path) -> None:
+    scratch.rmdir()
+
+
+def filled_meanwhile(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
+    def refuse(_file: int) -> None:
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr(local_copies.os, "fsync", refuse)
+
+
+@pytest.mark.parametrize(
+    ("trouble", "why"),
+    [
+        (full, r"it needs 2\.4 MB, and only 0\.0 MB are free there"),
+        (absent, "there is no such folder"),
+        (filled_meanwhile, "No space left on device"),
+    ],
+)
+def test_a_run_reads_the_shared_file_if_copying_fails(
+    trouble: Callable[..., None],
+    why: str,
+    opened: Callable[..., Dataset],
+    shared: Path,
+    scratch: Path,
+    observer: RunObserver,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Check that a run reads the shared file if no copy can be made, and notes the reason once in its record."""
+    trouble(monkeypatch, scratch)
+    dataset = opened()
+    for _ in range(2):
+        assert dataset.beton("train") == shared / "digits" / "train.beton"
+    (note,) = observer.notes
+    assert f"HARNESS_SCRATCH={scratch} on " in note
+    assert re.search(why, note)
+    assert copies(scratch) == []
+
+
+@pytest.mark.parametrize("waiting", [False, True], ids=["while it copies", "while it waits"])
+def test_a_requested_stop_ends_the_copying(
+    waiting: bool, runs: Runs, shared: Path, scratch: Path, tmp_path: Path
+) -> None:
+    """Check that a requested stop ends copying or waiting for a copy, so that the run can stop at its next update."""
+    place = RunContext(runs=str(runs.path), data=str(shared), commit="test", scratch=str(scratch))
+    asked = RunObserver(tmp_path / "run", lambda: None, lambda: True)
+    dataset = dataset_of("digits", place, asked)
+    folder = scratch / "digits" / dataset.manifest.files["train.beton"]["sha256"][:16]
+    folder.mkdir(parents=True)
+    with (folder / ".lock").open("w") as lock:
+        if waiting:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        assert dataset.beton("train") == shared / "digits" / "train.beton"
+    assert copies(scratch) == []
+    assert asked.notes == []
+
+
+def test_the_scratch_folder_must_be_absolute(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Check that HARNESS_SCRATCH must be absolute; a relative path would differ between processes."""
+    for text, wanted in (("", ""), (str(tmp_path), str(tmp_path))):
+        monkeypatch.setenv("HARNESS_SCRATCH", text)
+        assert requested_scratch() == read_site().scratch == wanted
+    monkeypatch.setenv("HARNESS_SCRATCH", "scratch")
+    with pytest.raises(ConfigError, match="HARNESS_SCRATCH=scratch: must be the absolute path"):
+        read_site()

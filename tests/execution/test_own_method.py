@@ -1,0 +1,39 @@
+"""Check that a pretraining executes the copy of its method in its own folder."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.execution.standalone import train
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import plain, run_key
+from harness.tracking.record import Runs
+from tests.support.runs.own_methods import EXAMPLES, own
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_an_own_method_trains(name: str, tiny: tuple[Pretrain, Linear], data: Path, tmp_path: Path) -> None:
+    """Check that `harness train` needs only a spec and the method beside it, and refuses a method that was edited."""
+    spec = replace(tiny[0], objective=replace(own(EXAMPLES[name]).objective, tau_base=None)).canonical()
+    spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))
+    path, method = tmp_path / "spec.json", tmp_path / "method.py"
+    path.write_text(json.dumps(plain(spec)))
+    shutil.copy(EXAMPLES[name], method)
+    method.write_text("x = 1")
+    with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
+        train(path, "cpu", 1, tmp_path, data)
+    shutil.copy(EXAMPLES[name], method)
+    assert train(path, "cpu", 1, tmp_path, data) == 0
+    runs, key = Runs(tmp_path / "runs"), run_key(spec)
+    record = runs.read(key)
+    assert record is not None
+    assert record.state == "done"
+    assert record.cost["updates"] == 5
+    assert (runs.base(key) / "method.py").read_bytes() == EXAMPLES[name].read_bytes()

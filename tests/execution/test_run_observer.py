@@ -1,0 +1,115 @@
+"""Check what a run reports while it executes: its metric log and its progress file."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from harness.execution import run_observer as module
+from harness.execution.run_observer import RunObserver, read_progress
+from harness.tracking.metric_log import MetricLog
+from harness.training.loop import Progress
+
+
+def free() -> None:
+    """Do nothing; this replaces the check that no other process has taken over the run."""
+
+
+def test_progress_is_written_once_a_second(tmp_path: Path) -> None:
+    """Check that progress is written at most once a second, and always at the last update."""
+    watched = RunObserver(tmp_path, free)
+    watched.progress(Progress(done=30, total=40, seconds=5.0, resumed_at=20))
+    seen = read_progress(tmp_path)
+    assert seen is not None
+    assert (seen.done, seen.total, seen.updates_per_s) == (30, 40, 2.0)
+    watched.progress(Progress(done=31, total=40, seconds=5.1, resumed_at=20))
+    assert read_progress(tmp_path) == seen, "progress must not be written twice within a second"
+    watched.progress(Progress(done=40, total=40, seconds=10.0, resumed_at=20))
+    assert (read_progress(tmp_path) or seen).done == 40
+    assert [path.name for path in tmp_path.iterdir()] == ["progress.json"]
+
+
+@pytest.mark.parametrize("content", ["", '{"done": 1', "{}", '{"strange": 1}'])
+def test_unreadable_progress_is_ignored(tmp_path: Path, content: str) -> None:
+    """Check that a truncated or invalid progress file is ignored, so that the live view continues."""
+    (tmp_path / "progress.json").write_text(content)
+    assert read_progress(tmp_path) is None
+
+
+def test_the_cost_includes_all_attempts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a run's cost includes the time of all its attempts."""
+    clock = [100.0]
+    monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
+    first = RunObserver(tmp_path, free)
+    clock[0] += 7
+    first.progress(Progress(done=1, total=2, seconds=7.0, resumed_at=0))
+    assert first.first_update_s == 7
+    again = RunObserver(tmp_path, free)
+    clock[0] += 5
+    assert again.spent_s == 12
+
+
+def test_time_shared_with_companions_is_divided(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that runs that are trained together share the elapsed time, also after an interruption."""
+    clock = [100.0]
+    monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
+    watched = RunObserver(tmp_path, free)
+    for seconds, among in ((6, 2), (8, 3)):
+        clock[0] += seconds
+        watched.share(among)
+    clock[0] += 9
+    assert (watched.spent_s, watched.companions_s) == (6 + 8 / 2 + 9 / 3, 8 / 2 + 9 * 2 / 3)
+    watched.progress(Progress(done=1, total=2, seconds=7.0, resumed_at=0))
+    again = RunObserver(tmp_path, free)
+    clock[0] += 5
+    assert (again.spent_s, again.companions_s) == (13 + 5, 10)
+
+
+def test_a_stop_file_requests_a_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a run looks for the stop file once a second, and still stops if the file is deleted afterwards."""
+    clock, stop = [100.0], tmp_path / "stop"
+    monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
+    watched, never_requested = RunObserver(tmp_path, free, stop_files=[str(stop)]), RunObserver(tmp_path, free)
+    assert not watched.stopping()
+    stop.touch()
+    clock[0] += 0.9
+    assert not watched.stopping(), "the stop file must not be checked twice within a second"
+    clock[0] += 0.1
+    assert watched.stopping()
+    stop.unlink()
+    clock[0] += 5
+    assert watched.stopping()
+    assert not never_requested.stopping()
+
+
+def test_this_process_can_request_a_stop(tmp_path: Path) -> None:
+    """Check that a stop requested by this process takes effect immediately, with or without a stop file."""
+    asked = [False]
+    for stop in ((), (str(tmp_path / "stop"),)):
+        watched = RunObserver(tmp_path, free, lambda: asked[0], stop)
+        assert not watched.stopping()
+        asked[0] = True
+        assert watched.stopping()
+        asked[0] = False
+
+
+def test_a_resumed_run_reports_each_step_once(tmp_path: Path) -> None:
+    """Check that each step appears once in the metric log after a resumption, with its latest values."""
+    watched = RunObserver(tmp_path, free)
+    for step in (10, 20, 30):
+        watched.report(step, {"loss": float(step)})
+    again = RunObserver(tmp_path, free)
+    again.resumed(20)
+    again.report(30, {"loss": 33.0})
+    points = MetricLog(tmp_path / "spool.jsonl").read()
+    assert [(point.step, point.metrics["loss"]) for point in points] == [(10, 10.0), (20, 20.0), (30, 33.0)]
+    for line in (tmp_path / "spool.jsonl").read_text().splitlines():
+        json.loads(line)
+
+
+def test_damaged_progress_is_ignored(tmp_path: Path) -> None:
+    """Check that a progress file that is not text stops neither a run nor the sweep that watches it."""
+    (tmp_path / "progress.json").write_bytes(b'{"d\xefne": 1}')
+    assert read_progress(tmp_path) is None

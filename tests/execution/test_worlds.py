@@ -1,0 +1,123 @@
+"""Check the timeout of a run on several workers, and that a run resumed on one worker gives the same numbers."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+import torch.distributed as dist
+
+from harness.execution.active_run import ranks_of
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import run_key
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import Runs, write_spec
+from harness.training.loop import Stopped
+from tests.support.ranks import first_of, on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, pretrain
+
+EPOCHS, BATCH, HALF, ALL = 4, 128, 20, 1000  # 4 epochs have 40 updates, and the loss of each update is reported
+# Relative tolerances for the difference between the losses on one worker and on two. With eight seeds, float32 losses
+# differed by at most 1.2e-6 in the first updates after one worker took over from two, and by 5e-4 later.
+# tests/training/test_distributed.py compares float64 losses to 1e-8.
+AT_FIRST, LATER = 1e-5, 1e-2
+# Tolerance for accuracies in percentage points, equal to 6 of 200 held-out images. With eight seeds, accuracies on
+# one worker and on two differed by at most 3 images.
+NEAR_A_TIE = 3.0
+
+
+def test_ranks_that_share_statistics_do_not_wait_for_ever(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Check that process groups that share batch statistics have the run's timeout instead of torch's default."""
+    monkeypatch.setattr(dist, "new_group", groups := Mock(wraps=dist.new_group))
+    with first_of(4):
+        ranks_of(pretrain(BYOL, update=8, statistics=4), replace(place_of(tmp_path, tmp_path), silent_rank_s=7.0))
+    assert [made.args for made in groups.mock_calls] == [([0, 1], timedelta(seconds=7)), ([2, 3], timedelta(seconds=7))]
+
+
+def spec_of(tiny: tuple[Pretrain, Linear], seed: int) -> tuple[Pretrain, Linear]:
+    """Return a pretraining long enough to be interrupted in the middle, and its evaluation."""
+    schedule = replace(tiny[0].schedule, epochs=EPOCHS, update_batch=BATCH, statistics_batch=BATCH)
+    subject = replace(tiny[0], seed=seed, schedule=schedule)
+    return subject, replace(tiny[1], subject=run_key(subject), seed=seed, epochs=2, batch=BATCH)
+
+
+def place_of(home: Path, data: Path) -> RunContext:
+    """Return the context of a run whose results are written to `home`."""
+    return RunContext(runs=str(home), data=str(data), commit="test")
+
+
+def bring(home: Path, data: Path, spec: Pretrain | Linear) -> None:
+    """Execute a run on one worker until it ends."""
+    execute(write_spec(Runs(home), spec), place_of(home, data))
+
+
+def rank_main(rank: int, key: str, place: RunContext, updates: int) -> None:
+    """Execute a run on one of two ranks; rank 0 is asked to stop after `updates` updates."""
+    asked = itertools.count(1)
+    with suppress(Stopped if rank == 0 else RuntimeError):  # the other rank fails at its next collective
+        execute(key, place, stop_requested=lambda: next(asked) == updates)
+
+
+def on_two(home: Path, data: Path, spec: Pretrain | Linear, updates: int = ALL) -> str:
+    """Start or resume a run on two workers, for at most `updates` updates, and return its key."""
+    key = write_spec(Runs(home), spec)
+    on_two_ranks(rank_main, key, place_of(home, data), updates)
+    return key
+
+
+def losses(home: Path, key: str, kind: str) -> dict[int, float]:
+    """Return the losses of a run by update."""
+    points = MetricLog(Runs(home).folder(key) / "spool.jsonl").read()
+    return {point.step: point.metrics[f"{kind}.loss"] for point in points}
+
+
+def worlds(*homes: Path, key: str) -> list[object]:
+    """Return for each results folder how many workers finished the run."""
+    records = [Runs(home).read(key) for home in homes]
+    return [record and record.state == "done" and record.environment["world"] for record in records]
+
+
+def scores(home: Path, evaluated: str) -> object:
+    """Return the held-out accuracy of a linear evaluation at each learning rate."""
+    record = Runs(home).read(evaluated)
+    assert record is not None
+    return record.selection["scores"]
+
+
+@pytest.mark.slow
+def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: tuple[Pretrain, Linear]) -> None:
+    """Check that losses and accuracy agree whether two workers finish a run or one worker takes over after update 20.
+
+    The number of workers changes only after update 20, because rounding differences grow in the first updates. If two
+    runs have different numbers of workers from the start, their accuracies are equal in float64, but differ by a few
+    percentage points in float32.
+    """
+    subject, evaluation = spec_of(tiny, seed=0)
+    two, changed, both = tmp_path / "two", tmp_path / "changed", tmp_path / "both"
+    key = on_two(two, data, subject, HALF)
+    shutil.copytree(two, changed)
+    assert max(path.name for path in (Runs(two).folder(key) / "checkpoints").iterdir()) == f"checkpoint-{HALF:09d}.pt"
+    on_two(two, data, subject)
+    bring(changed, data, subject)
+    shutil.copytree(changed, both)
+    evaluated = on_two(both, data, evaluation)
+    for home in (two, changed):
+        bring(home, data, evaluation)
+    assert worlds(two, changed, key=key) == worlds(both, changed, key=evaluated) == [2, 1]
+
+    stayed, went_on = losses(two, key, "pretrain"), losses(changed, key, "pretrain")
+    assert stayed.keys() == went_on.keys() == set(range(1, 2 * HALF + 1))
+    for after, within in ((range(HALF + 1, HALF + 4), AT_FIRST), (range(HALF + 4, 2 * HALF + 1), LATER)):
+        assert [went_on[step] for step in after] == pytest.approx([stayed[step] for step in after], rel=within)
+    assert losses(both, evaluated, "linear") == pytest.approx(losses(changed, evaluated, "linear"), rel=AT_FIRST)
+    for home in (two, both):
+        assert scores(home, evaluated) == pytest.approx(scores(changed, evaluated), abs=NEAR_A_TIE)

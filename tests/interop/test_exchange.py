@@ -1,0 +1,356 @@
+"""Check the import of encoders from files and the export of encoders to files that other libraries load."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+import torchvision
+import yaml
+from safetensors import safe_open
+from safetensors.torch import load_file, save_file
+from torch import nn
+from torchvision.transforms.v2 import functional as F
+
+from harness.config.declarations import named_file
+from harness.config.expand import expand
+from harness.core.errors import ConfigError
+from harness.core.from_dict import structure
+from harness.execution.active_run import load_encoder
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.interop.exchange import export_encoder, import_encoder
+from harness.models.resnet import ResNet
+from harness.planning.cost_model import Scale
+from harness.planning.machines import machine_named
+from harness.planning.plan import make_plan
+from harness.planning.site import Site
+from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.tables.aggregate import build_table, collect
+from harness.reporting.tables.footer import footer
+from harness.scheduling.driver import check_imported
+from harness.specs.base import spec_from
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Imported, Pretrain, RandomEncoder
+from harness.specs.run_key import run_key
+from harness.tracking.attempt import Attempt
+from harness.tracking.garbage_collection import rubbish, unnamed
+from harness.tracking.record import Runs, read_spec, write_spec
+from harness.tracking.store import MemoryStore
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+
+GOLDEN = GOLDEN_FOLDER / "checkpoints"
+Tiny = tuple[Pretrain, Linear]
+
+
+@pytest.fixture
+def here(runs: Runs, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    """Return the settings for a checkout that has no tables and no imported encoders."""
+    (tmp_path / "checkout" / "experiments" / "recipes").mkdir(parents=True)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
+    monkeypatch.chdir(tmp_path)
+    return Site(home=runs.path.parent, data=data, tracking_uri="")
+
+
+@pytest.fixture
+def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
+    """Return a function that imports a file and returns the run's key and the printed messages."""
+
+    def run(file: Path, name: str = "theirs") -> tuple[str, list[str]]:
+        said: list[str] = []
+        assert import_encoder(file, name, here, said.append) == 0
+        described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
+        described.pop("source")
+        return run_key(structure(Imported, {"kind": "imported", **described})), said
+
+    return run
+
+
+def silent(_: str) -> None:
+    """Accept a message without printing it."""
+
+
+@pytest.fixture
+def exported(here: Site) -> Callable[..., Path]:
+    """Return a function that exports a run to a file."""
+
+    def run(key: str, form: str, out: Path) -> Path:
+        assert export_encoder(key, form, out, here, silent) == 0
+        return out
+
+    return run
+
+
+def test_an_import_is_recorded_as_a_finished_run(runs: Runs, imported: Callable[..., tuple[str, list[str]]]) -> None:
+    """Check key, spec and record of an imported encoder, and its embeddings against those of BYOL's released code."""
+    file = GOLDEN / "byol_small_checkpoint.pkl"
+    key, said = imported(file)
+    record, spec = runs.read(key), read_spec(runs, key)
+    assert isinstance(spec, Imported)
+    assert run_key(spec) == key
+    assert (spec.encoder, spec.padding) == ("bottleneck-64-2x4-2x8-2x16-2x32", "same")
+    assert record is not None
+    assert (record.state, record.kind, record.ended_unix_s is not None) == ("done", "imported", True)
+    sha256 = hashlib.sha256(file.read_bytes()).hexdigest()
+    assert record.environment == {"imported": {"file": file.name, "origin": "haiku", "sha256": sha256}}
+    assert key in said[0]
+    truth = np.load(GOLDEN / "byol_small_checkpoint_io.npz")
+    with torch.no_grad():
+        got = load_encoder(runs, key).eval()(torch.from_numpy(truth["inputs_nhwc"]).permute(0, 3, 1, 2))
+    torch.testing.assert_close(got, torch.from_numpy(truth["embedding"]), rtol=1e-4, atol=1e-4)
+
+
+def test_every_name_of_a_tensorflow_checkpoint_gives_the_same_run(
+    runs: Runs,
+    here: Site,
+    imported: Callable[..., tuple[str, list[str]]],
+    exported: Callable[..., Path],
+    tmp_path: Path,
+) -> None:
+    """Check that importing a SimCLR checkpoint by its folder, its prefix or its index file gives the same run.
+
+    For normalised images, the imported encoder must give the same features as TensorFlow's network gives for the
+    original images. An export to safetensors must record the encoder's kind of padding and how its input images are
+    scaled.
+    """
+    files = [GOLDEN / f"simclr_tiny.ckpt-3.{ending}" for ending in ("index", "data-00000-of-00001")]
+    for file in files:
+        (tmp_path / "release").mkdir(exist_ok=True)
+        shutil.copy(file, tmp_path / "release")
+    for path in (tmp_path / "release", files[0].with_suffix(""), files[0]):
+        key, said = imported(path, "simclr")
+        assert "same_pool padding and unit inputs, from tensorflow" in said[0]
+    record, spec = runs.read(key), read_spec(runs, key)
+    assert record is not None
+    sha256 = hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()
+    assert record.environment == {"imported": {"file": files[0].name, "origin": "tensorflow", "sha256": sha256}}
+    assert isinstance(spec, Imported)
+    assert run_key(replace(spec, inputs="normalised")) != key
+    truth = np.load(GOLDEN / "simclr_tiny_io.npz")
+    plain = torch.from_numpy(truth["inputs_nhwc_uint8"]).permute(0, 3, 1, 2) / 255
+    with torch.no_grad():
+        got = load_encoder(runs, key).eval()(F.normalize(plain, IMAGENET_MEAN, IMAGENET_STD))
+    torch.testing.assert_close(got, torch.from_numpy(truth["embedding"]), rtol=1e-4, atol=1e-4)
+    assert imported(exported(key, "safetensors", tmp_path / "out.safetensors"), "back")[0] == key
+    with pytest.raises(ConfigError, match="same_pool padding and unit inputs, which torchvision has no model for"):
+        export_encoder(key, "torchvision", None, here, silent)
+
+
+def test_an_import_without_a_checkout(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that outside a checkout, an encoder is described in the working folder, where tables then find it."""
+    monkeypatch.delenv("HARNESS_ROOT")
+    import_encoder(GOLDEN / "byol_small_checkpoint.pkl", "theirs", here, silent)
+    assert named_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
+
+
+def test_the_key_depends_on_the_tensors_only(imported: Callable[..., tuple[str, list[str]]], tmp_path: Path) -> None:
+    """Check that equal weights from different files give the same run, and that one changed weight gives another."""
+    state = torchvision.models.resnet18().state_dict()
+    torch.save(state, tmp_path / "a.pth")
+    save_file({k: v for k, v in state.items() if not k.startswith("fc.")}, tmp_path / "b.safetensors")
+    first, _ = imported(tmp_path / "a.pth")
+    assert imported(tmp_path / "b.safetensors", "same_weights")[0] == first
+    state["layer4.1.conv2.weight"][0, 0, 0, 0] += 1
+    torch.save(state, tmp_path / "a.pth")
+    with pytest.raises(ConfigError, match=r"theirs\.yaml already names another encoder"):
+        imported(tmp_path / "a.pth")
+    assert imported(tmp_path / "a.pth", "other")[0] != first
+
+
+def test_an_imported_encoder_is_evaluated_like_ours(
+    runs: Runs, place: RunContext, tiny: Tiny, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+) -> None:
+    """Check that an imported encoder gets the same evaluation results as the identical encoder of the harness."""
+    torch.manual_seed(3)
+    torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
+    key, _ = imported(tmp_path / "ours.pth")
+    same = write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
+    theirs, ours = (execute(write_spec(runs, replace(tiny[1], subject=subject)), place) for subject in (key, same))
+    assert theirs.state == "done"
+    assert theirs.results == ours.results
+
+
+TABLE = """
+table: theirs
+question: What is an encoder from elsewhere worth?
+recipe: byol_r50_300ep
+seeds: [0, 1]
+evaluate: linear_imagenet
+cells:
+  - {id: byol, set: {}}
+  - {id: theirs, imported: theirs}
+"""
+
+
+def test_a_table_cell_names_an_import(
+    runs: Runs, data: Path, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+) -> None:
+    """Check that a table can evaluate an imported encoder, which is never trained and is named below the table."""
+    ours = CHECKOUT / "experiments"
+    shutil.copytree(ours, tmp_path / "checkout" / "experiments", dirs_exist_ok=True)
+    (tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml").write_text(TABLE)
+    torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
+    key, _ = imported(tmp_path / "ours.pth")
+    expansion = expand("theirs", "laptop", cell="theirs")
+    assert [(m.subject_key, m.seed, m.evaluation.seed) for m in expansion.members] == [(key, 0, 0), (key, 1, 1)]
+    assert list(expansion.runs()) == [m.evaluation_key for m in expansion.members], (
+        "the imported encoder must not be trained"
+    )
+    plan = make_plan([expansion], runs, Scale(machine_named("cpu", "here")))
+    check_imported(plan, runs)
+    assert [*rubbish(runs, tmp_path / "ray", []), *unnamed(runs, tmp_path / "ray", [])] == [], (
+        "an imported encoder must not be deleted, because no run can replace it"
+    )
+    with pytest.raises(ConfigError, match=r"theirs.*imported encoder is not in .*harness import"):
+        check_imported(plan, Runs(tmp_path / "another"))
+    layout = Layout(
+        table="theirs",
+        caption="",
+        metrics=("linear_imagenet.top1",),
+        columns={},
+        rows=({"cell": "theirs"},),
+        paper={},
+        source="nobody",
+    )
+    table = build_table(layout, expansion, collect(expansion, MemoryStore()))
+    assert "theirs is an imported encoder, not trained by this harness." in footer(table)
+
+
+def test_an_imported_cell_cannot_change_settings(here: Site, tmp_path: Path) -> None:
+    """Check that a table cannot change settings of an imported encoder, and that unknown encoder names are refused."""
+    shutil.copytree(CHECKOUT / "experiments", tmp_path / "checkout" / "experiments", dirs_exist_ok=True)
+    path = tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml"
+    path.write_text(TABLE.replace("imported: theirs}", "imported: theirs, set: {model.width: 2}}"))
+    with pytest.raises(ConfigError, match=r"tabletheirs\.yaml:9: an imported encoder has no settings"):
+        expand("theirs", "laptop")
+    path.write_text(TABLE)
+    with pytest.raises(ConfigError, match=r"unknown imported encoder 'theirs'"):
+        expand("theirs", "laptop")
+
+
+@pytest.mark.parametrize("form", ["torchvision", "timm"])
+def test_an_export_loads_into_torchvision(
+    form: str, imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
+) -> None:
+    """Check that torchvision loads an exported encoder and computes the same features.
+
+    A JSON file beside the export must say how to prepare images.
+    """
+    ours = ResNet("resnet18").eval()
+    with torch.no_grad():
+        for name, buffer in ours.named_buffers():
+            buffer.uniform_(0.5, 1.5) if name.endswith("var") else buffer.normal_()
+    torch.save(ours.state_dict(), tmp_path / "ours.pth")
+    path = exported(imported(tmp_path / "ours.pth")[0], form, tmp_path / "new" / "out.pth")
+    theirs = torchvision.models.resnet18().eval()
+    facts = json.loads((path.parent / "out.pth.json").read_text())
+    assert (facts["encoder"], facts["mean"], facts["channels"]) == ("resnet18", list(IMAGENET_MEAN), "RGB")
+    problems = theirs.load_state_dict(torch.load(path, weights_only=True), strict=False)
+    assert (problems.missing_keys, problems.unexpected_keys) == (["fc.weight", "fc.bias"], [])
+    theirs.fc = nn.Identity()
+    x = torch.randn(2, 3, 64, 64, dtype=torch.float64)
+    with torch.no_grad():
+        torch.testing.assert_close(theirs.double()(x), ours.double()(x), rtol=1e-10, atol=1e-10)
+
+
+def test_safetensors_export_and_import(
+    imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
+) -> None:
+    """Check that an encoder exported to safetensors and imported again keeps its run key and its kind of padding."""
+    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    path = exported(key, "safetensors", tmp_path / "out.safetensors")
+    with safe_open(path, "pt") as file:
+        facts = file.metadata()
+    assert facts["padding"] == "same"
+    assert facts["key"] == key
+    assert imported(path, "back")[0] == key
+
+
+def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[str], Attempt], here: Site) -> None:
+    """Check that the encoder of a pretraining is exported under its default name in the working directory.
+
+    The metadata of the file must contain the settings of the pretraining, from which its run key can be computed.
+    """
+    key = write_spec(runs, tiny[0])
+    with pytest.raises(ConfigError, match=r"encoder\.safetensors does not exist"):
+        export_encoder(key, "safetensors", None, here, silent)
+    hold(key)
+    state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
+    save_file(state, runs.folder(key) / "encoder.safetensors")
+    export_encoder(key, "safetensors", None, here, silent)
+    with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
+        facts = file.metadata()
+    assert run_key(spec_from(json.loads(facts["spec"]), Pretrain)) == facts["key"] == key
+    assert (facts["image_size"], json.loads(facts["std"])) == (str(tiny[0].data.image_size), list(IMAGENET_STD))
+    back = load_file(f"resnet_tiny-{key}.safetensors")
+    assert set(back) == set(state)
+    assert all(torch.equal(back[name], state[name]) for name in state)
+    with pytest.raises(ConfigError, match=r"is a resnet_tiny of width 1.*, which torchvision has no model for"):
+        export_encoder(key, "torchvision", None, here, silent)
+
+
+def test_runs_that_cannot_be_exported(
+    runs: Runs, tiny: Tiny, here: Site, imported: Callable[..., tuple[str, list[str]]]
+) -> None:
+    """Check that an export is refused if timm or torchvision has no equivalent network, or if there is no encoder."""
+    with pytest.raises(ConfigError, match="there is no run nonsense"):
+        export_encoder("nonsense", "timm", None, here, silent)
+    with pytest.raises(ConfigError, match=f"is an evaluation; export the encoder it measures, {tiny[1].subject}"):
+        export_encoder(write_spec(runs, tiny[1]), "timm", None, here, silent)
+    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    with pytest.raises(ConfigError, match="same padding and normalised inputs, which timm has no model for"):
+        export_encoder(key, "timm", None, here, silent)
+    with pytest.raises(ConfigError, match="cannot be written"):
+        export_encoder(key, "safetensors", Path("checkout"), here, silent)
+    group = replace(tiny[0], model=replace(tiny[0].model, encoder="resnet18", norm="group"))
+    key = write_spec(runs, group)
+    (runs.folder(key) / "encoder.safetensors").write_bytes(b"")
+    with pytest.raises(ConfigError, match=r"group norm, torch padding .*, which torchvision has no model for"):
+        export_encoder(key, "torchvision", None, here, silent)
+
+
+def test_files_that_cannot_be_imported(
+    here: Site, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+) -> None:
+    """Check that every invalid import gives a one-sentence error with the file name and leaves nothing behind."""
+    torch.save({"conv1.weight": torch.zeros(64, 3, 7, 7)}, tmp_path / "other.pth")
+    (tmp_path / "weights.h5").write_bytes(b"")
+    for file, name, message in (
+        (GOLDEN / "byol_tiny_checkpoint.pkl", "../x", r"--as \.\./x: may contain only"),
+        (tmp_path / "nowhere.pth", "x", r"nowhere\.pth cannot be read: No such file"),
+        (tmp_path / "weights.h5", "x", r"weights\.h5: must end in \.pkl .*, \.index .*, \.pth"),
+        (tmp_path / "model.ckpt-5", "x", r"model\.ckpt-5\.index cannot be read: No such file"),
+        (tmp_path, "x", "holds 0 TensorFlow checkpoints; name one"),
+        (
+            GOLDEN / "sharded.ckpt",
+            "x",
+            r"sharded\.ckpt\.index holds no ResNet of SimCLR's: base_model/conv2d/k",
+        ),
+        (tmp_path / "other.pth", "x", r"other\.pth: layer1\.0\.conv1\.weight is missing"),
+    ):
+        with pytest.raises(ConfigError, match=message):
+            imported(file, name)
+    assert not here.runs.path.exists()
+    assert not Path("checkout/experiments/imported").exists()
+
+
+def test_keys_do_not_depend_on_the_machine(imported: Callable[..., tuple[str, list[str]]], runs: Runs) -> None:
+    """Check that importing the same checkpoint gives the same run key on every machine."""
+    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    spec = json.loads((runs.folder(key) / "spec.json").read_text())
+    assert spec == {
+        "kind": "imported",
+        "encoder": "basic-64-1x8-1x8-1x8-1x8",
+        "width": 1,
+        "padding": "same",
+        "tensors_sha256": "6c8dc4d952bf23257c012ddcb94af887de94d61279a02699e7bed38aa1f3d7ba",
+    }
+    assert key == "78d8a13045b8e0d0"

@@ -1,0 +1,326 @@
+"""Check the predicted costs of runs against operations counted on the networks themselves."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import torch
+from torch import nn
+from torch.utils.flop_counter import FlopCounterMode
+
+from harness.config.declarations import profile_names
+from harness.config.expand import expand
+from harness.core.errors import ConfigError
+from harness.evaluation.depth import filters
+from harness.models.byol_networks import Classifier
+from harness.models.faster_rcnn import POOLED, FasterRCNN
+from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes
+from harness.models.pixel_networks import FCN, DepthNetwork
+from harness.models.resnet import ENCODERS, ResNet
+from harness.planning import cost_model
+from harness.planning.cost_model import Scale, Speed, cost, costs
+from harness.planning.machines import Machine
+from harness.specs.costs import Form
+from harness.specs.datasets import DATASETS
+from harness.specs.depth import Depth
+from harness.specs.detection import REGIONS, Detection
+from harness.specs.linear import Linear
+from harness.specs.logistic import PASSES
+from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.segmentation import Segmentation
+from harness.training.distributed import Ranks
+from harness.training.state import build_state, build_supervised
+from harness.training.step import Plan, group_loss
+
+MACHINE = Machine(
+    device="device",
+    reported=("A Device",),
+    peak_tflops={"float32": 1.0, "tf32": 8.0},
+    assumed_precision="tf32",
+    assumed_fraction=0.25,
+)
+SCALE = Scale(MACHINE)
+IMAGES = 1297  # images of the digits dataset in the splits train and valid
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", costs().encoders)
+def test_costs_file_matches_the_models(name: str) -> None:
+    """Check the parameters, features and multiply-adds in experiments/costs.yaml against the models."""
+    figure = costs().encoders[name]
+    encoder, _, width = name.rpartition("_x")
+    with torch.device("meta"):
+        model = ResNet(encoder, int(width))
+    assert figure.parameters == sum(parameter.numel() for parameter in model.parameters())
+    assert figure.features == model.features
+    for size, count in figure.multiply_adds.items():
+        assert count == multiply_adds(model, (1, 3, size, size)), f"at {size} px"
+        assert figure.kept_bytes[size] == kept_bytes(model, (3, size, size)), f"at {size} px"
+    largest = max(figure.kept_bytes)
+    anew = recomputed_bytes(model, (3, largest, largest)) / figure.kept_bytes[largest]
+    assert figure.recomputed == pytest.approx(anew, abs=0.0006)
+
+
+def test_costs_file_has_every_encoder() -> None:
+    """Check that costs.yaml has every encoder at the image sizes of the profiles that can use it."""
+    for encoder in ENCODERS:
+        for width in range(1, 5):
+            sizes = {"resnet_tiny": {16, 32}, "resnet18": {96, 128, 224}, "resnet18_cifar": {32}}.get(encoder, {224})
+            if width == 1 and encoder != "resnet18_cifar":
+                sizes = {16, 32, 64} if encoder == "resnet_tiny" else {16, 96, 128, 224}
+            assert set(costs().encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
+
+
+def pretraining(cell: str) -> Pretrain:
+    """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
+    subject = expand("5b", "laptop", seeds=1, cell=cell).members[0].subject
+    assert isinstance(subject, Pretrain)
+    return subject
+
+
+@pytest.mark.parametrize("cell", ["byol", "nopred_ema_beta0", "pred_online_beta0", "nopred_online_beta0"])
+def test_cost_of_a_pretraining(cell: str) -> None:
+    """Check the cost of an update against torch's counter, which omits the first layer's input gradient."""
+    spec, images = pretraining(cell), 4
+    ranks = Ranks.join(images, images)
+    state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, IMAGES)
+    view1, view2 = torch.randn(2, images, 3, 16, 16)
+    with FlopCounterMode(display=False) as counter:
+        group_loss(state, plan.spec, view1, view2, ranks)[0].backward()
+    first = state.online.encoder.conv1.weight.numel() * 8 * 8  # multiply-adds of the first layer at 16 px, stride 2
+    per_image = counter.get_total_flops() / images + 2 * 2 * first
+    assert cost(spec, {}, SCALE).flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
+
+
+def test_cost_of_a_supervised_pretraining() -> None:
+    """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
+    spec = expand("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    assert isinstance(spec, Pretrain)
+    state = build_supervised(spec, 10, torch.device("cpu"), Ranks.join(32, 32))
+    with FlopCounterMode(display=False) as counter:
+        state.network(torch.randn(4, 3, 16, 16)).sum().backward()
+    first = state.network.encoder.conv1.weight.numel() * 8 * 8
+    per_image = counter.get_total_flops() / 4 + 2 * first
+    found = cost(spec, {}, SCALE)
+    assert found.flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
+    weights = sum(parameter.numel() for parameter in state.parameters())
+    encoder = sum(parameter.numel() for parameter in state.network.encoder.parameters())
+    assert found.disk_bytes == pytest.approx(4 * (2 * 2 * weights + encoder), rel=0.1)
+
+
+def test_cost_of_a_linear_evaluation() -> None:
+    """Check that a linear evaluation costs one forward pass per training image and epoch, and one per scored image."""
+    member = expand("5b", "laptop", seeds=1, cell="byol").members[0]
+    spec = member.evaluation
+    forward = 2 * costs().encoders["resnet_tiny_x1"].multiply_adds[16]
+    heads = 2 * 5 * 64 * 10
+    expected = spec.epochs * 1097 * (forward + 3 * heads) + 700 * (forward + heads)
+    assert cost(spec, {spec.subject: member.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    assert cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+
+
+def test_cost_of_a_fine_tuning() -> None:
+    """Check the costs of a fine-tuning, and of the single test of the best network, against torch's FLOP counter."""
+    member = expand("2a", "laptop", seeds=1, cell="byol_10pct").members[0]
+    network = Classifier(ResNet("resnet_tiny", 1, "batch"), 10)
+    with FlopCounterMode(display=False) as forward:
+        network(torch.zeros(1, 3, 16, 16))
+    with FlopCounterMode(display=False) as both:
+        network(torch.zeros(1, 3, 16, 16)).sum().backward()
+    first = network.encoder.conv1.weight.numel() * 8 * 8
+    once, trained = forward.get_total_flops(), both.get_total_flops() + 2 * first
+    candidate, subjects = member.candidates[0], {member.subject_key: member.subject}
+    found = cost(candidate, subjects, SCALE)
+    assert found.flops == pytest.approx(candidate.epochs * 110 * trained + 200 * once, rel=1e-12)
+    weights = sum(parameter.numel() for parameter in network.parameters())
+    assert (found.temporary_bytes, found.kept_bytes) == pytest.approx((4 * 4 * weights, 4 * weights), rel=1e-3), (
+        "the cost model ignores the bias of the classifier"
+    )
+    assert cost(member.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, "the chosen network is kept"
+    assert cost(member.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
+
+
+def test_cost_of_a_logistic_evaluation() -> None:
+    """Check that a logistic regression costs one forward pass per image and the matrix products of its fits."""
+    member = expand("3", "laptop", cell="linear_byol_pets").members[0]
+    found = cost(member.evaluation, {member.subject_key: member.subject}, SCALE)
+    passes = 200 * 2 * costs().encoders["resnet_tiny_x1"].multiply_adds[64]
+    fits = PASSES * (45 * 120 + 150) * (2 * 64 * 5) * 2
+    assert found.flops == pytest.approx(passes + fits, rel=1e-12)
+    assert found.form == Form("logistic", "resnet_tiny_x1", 64)
+    assert found.disk_bytes == found.kept_bytes == 200 * 64 * 4, "only the cached features take disk space"
+
+
+def test_cost_of_a_choice_that_trains_again() -> None:
+    """Check that retraining and testing the best candidate costs one training and one pass over the test images."""
+    member = expand("3", "laptop", cell="finetune_random_voc2007").members[0]
+    others = member.specs
+    (one, *_), chosen = member.candidates, cost(member.evaluation, others, SCALE)
+    candidate = cost(one, others, SCALE)
+    seen = one.steps * one.batch
+    forward = candidate.flops / (3 * seen + 30)
+    assert chosen.flops == pytest.approx(forward * (3 * seen + 50), rel=1e-12)
+    assert chosen.disk_bytes == candidate.temporary_bytes > 0, "neither keeps its network, only checkpoints"
+    longer = replace(one, epochs=10, steps=None)
+    evaluation = replace(member.evaluation, candidates=("longer", *member.evaluation.candidates))
+    again = cost(evaluation, {**others, "longer": longer}, SCALE)
+    assert again.flops == pytest.approx(forward * (3 * 10 * 150 + 50), rel=1e-12)
+
+
+def test_lengths_of_label_subsets() -> None:
+    """Check the number of images in subsets of ImageNet, both in SimCLR's lists and in our balanced subset of 10 %."""
+    facts = DATASETS["imagenet"]
+    assert (facts.images("simclr-1"), facts.images("simclr-10")) == (12_811, 128_116)
+    assert facts.images("balanced-10") == 127_116
+
+
+def test_device_time_depends_on_the_machine() -> None:
+    """Check the device time on an example: at a quarter of 8 TFLOP/s, 7.2e15 operations take an hour."""
+    found = cost(pretraining("byol"), {}, SCALE)
+    assert found.device_hours == pytest.approx(found.flops / 7.2e15, rel=1e-12)
+
+
+def test_measured_speeds_replace_assumed_ones() -> None:
+    """Check that measured speeds replace assumed ones only for the same kind of run, encoder and image size."""
+    spec = pretraining("byol")
+    form = Form("pretrain", "resnet_tiny_x1", 16)
+    assumed = cost(spec, {}, SCALE)
+    assert assumed.form == form
+    measured = cost(spec, {}, Scale(MACHINE, {form: Speed(4.0, 3)}))
+    assert measured == replace(assumed, device_hours=pytest.approx(assumed.device_hours / 2, rel=1e-12))
+    for other in (form._replace(kind="linear"), form._replace(encoder="resnet_tiny_x2"), form._replace(image_size=32)):
+        assert cost(spec, {}, Scale(MACHINE, {other: Speed(4.0, 3)})) == assumed
+
+
+def test_disk_space_of_a_pretraining() -> None:
+    """Check that a pretraining needs the disk space of two checkpoints, and then that of its encoder, within 10 %."""
+    spec = pretraining("byol")
+    state = build_state(spec, torch.device("cpu"), Ranks.join(128, 128))
+    online = sum(parameter.numel() for parameter in state.parameters())
+    target = sum(parameter.numel() for parameter in state.target.parameters())
+    encoder = sum(parameter.numel() for parameter in state.online.encoder.parameters())
+    found = cost(spec, {}, SCALE)
+    assert found.temporary_bytes == pytest.approx(4 * 2 * (2 * online + target), rel=0.1)
+    assert found.kept_bytes == pytest.approx(4 * encoder, rel=0.1)
+
+
+def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that an encoder or image size that costs.yaml lacks gets the same cost as if it were listed."""
+    spec = pretraining("byol")
+    evaluation: Linear = expand("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
+    others = {evaluation.subject: spec}
+    listed = [cost(spec, {}, SCALE), cost(evaluation, others, SCALE)]
+    known = costs().encoders["resnet_tiny_x1"]
+    lacking = replace(costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={})})
+    for incomplete in (lacking, replace(costs(), encoders={})):
+        monkeypatch.setattr(cost_model, "costs", lambda incomplete=incomplete: incomplete)
+        assert [cost(spec, {}, SCALE), cost(evaluation, others, SCALE)] == listed
+        assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
+
+
+class _Maps(nn.Module):
+    """The part of a detector that processes the whole image, before any region."""
+
+    def __init__(self, network: FasterRCNN) -> None:
+        super().__init__()
+        self.network = network
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        encoder = self.network.encoder
+        self.network.proposals.head([encoder.maps(x, encoder.stages[:-1])])
+        return x
+
+
+class _Region(_Maps):
+    """The part of a detector that processes one region of 14 x 14 positions."""
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        self.network.regions.box_predictor(self.network.regions.box_head(x))
+        return x
+
+
+@pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, known in costs().scenes.items() for name in known])
+def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
+    """Check the costs of the segmentation, detection and depth networks in costs.yaml against the models."""
+    figure, (encoder, _, width) = costs().scenes[kind][name], name.rpartition("_x")
+    with torch.device("meta"):
+        body = ResNet(encoder, int(width))
+        if kind == "segmentation":
+            model: nn.Module = FCN(body, 21)
+        elif kind == "depth":
+            model = DepthNetwork(body, filters(body))
+        else:
+            model = FasterRCNN(body, 20)
+    assert figure.parameters == sum(parameter.numel() for parameter in model.parameters())
+    seen = _Maps(model) if isinstance(model, FasterRCNN) else model
+    for size, count in figure.multiply_adds.items():
+        height, width_px = (int(side) for side in size.split("x"))
+        padded = [-(-side // body.stride) * body.stride for side in (height, width_px)]
+        shape = padded if kind == "detection" else [height, width_px]
+        assert count == multiply_adds(seen, (1, 3, *shape)), f"at {size} px"
+    if isinstance(model, FasterRCNN):
+        channels = body.get_parameter(f"{body.stages[-1]}.0.conv1.weight").shape[1]
+        assert figure.region == multiply_adds(_Region(model), (1, channels, POOLED, POOLED))
+        assert model.eval().proposals.post_nms_top_n() == REGIONS
+
+
+@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("table", ["4a", "4b", "detection"])
+def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
+    """Check that costs are known for the image sizes at which profiles train segmentation, detection and depth."""
+    for member in expand(table, profile, 1).members:
+        for key, spec in member.specs.items():
+            assert cost(spec, member.specs, SCALE).flops > 0, key
+
+
+def test_cost_of_a_segmentation() -> None:
+    """Check that a segmentation costs three forward passes per training image, and one per scored image."""
+    member = expand("4a", "laptop", 1, "byol_segmentation").members[0]
+    one = member.candidates[0]
+    assert isinstance(one, Segmentation)
+    figure = costs().scenes["segmentation"]["resnet_tiny_x1"]
+    pass_flops = 2 * figure.multiply_adds[f"{one.crop}x{one.crop}"]
+    found = cost(one, member.specs, SCALE)
+    assert found.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 30), rel=1e-12)
+    assert found.form == Form("segmentation", "resnet_tiny_x1", one.crop)
+    chosen = cost(member.evaluation, member.specs, SCALE)
+    assert chosen.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 50), rel=1e-12)
+    assert chosen.form == Form("choice", "resnet_tiny_x1", one.crop)
+    assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
+
+
+def test_cost_of_a_depth_estimation() -> None:
+    """Check that depth estimation costs three forward passes per training image, and one per test image."""
+    member = expand("4b", "laptop", 1, "byol").members[0]
+    spec = member.evaluation
+    assert isinstance(spec, Depth)
+    height, width = spec.crop
+    forward = 2 * costs().scenes["depth"]["resnet_tiny_x1"].multiply_adds[f"{height}x{width}"]
+    expected = forward * (3 * spec.steps * spec.batch + 10)
+    assert cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
+
+
+def test_cost_of_a_detection() -> None:
+    """Check the cost of a detection run against a plain sum over its images and regions."""
+    member = expand("4a", "laptop", 1, "byol_detection").members[0]
+    spec = member.evaluation
+    assert isinstance(spec, Detection)
+    figure = costs().scenes["detection"]["resnet_tiny_x1"]
+    maps = figure.multiply_adds[f"{3 * spec.test_edge // 4}x{spec.test_edge}"]
+    edges = [spec.edges[0] + (spec.edges[1] - spec.edges[0]) * (i + 0.5) / 10_000 for i in range(10_000)]
+    area = sum((edge / spec.test_edge) ** 2 for edge in edges) / len(edges)
+    trained, tested = 3 * (maps * area + spec.samples * figure.region), maps + 1000 * figure.region
+    expected = 2 * (spec.steps * spec.batch * trained + 50 * tested)
+    assert cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
+    frozen = cost(replace(spec, frozen=True), member.specs, SCALE).flops
+    assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch * 2 * maps * area, rel=1e-6)
+
+
+def test_a_crop_size_without_costs_is_refused() -> None:
+    """Check that a plan refuses a crop size of unknown cost instead of leaving the run out."""
+    member = expand("4b", "laptop", 1, "byol").members[0]
+    spec = replace(member.evaluation, crop=(60, 60))
+    with pytest.raises(ConfigError, match=r"costs\.yaml: has no cost of depth by resnet_tiny_x1 at 60x60 px"):
+        cost(spec, member.specs, SCALE)

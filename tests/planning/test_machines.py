@@ -1,0 +1,97 @@
+"""Check experiments/machines.yaml: its assumptions, and the errors for invalid entries."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from harness.config.declarations import profile_names, project_root
+from harness.config.profile import read_profile
+from harness.core.errors import ConfigError
+from harness.planning.machines import GPU_MEMORY, NO_BFLOAT16, machine_named, reported_resources, smallest_gb
+
+GPUS = ("v100", "a10", "a100", "l4", "l40s", "h100", "h200")
+
+
+@pytest.fixture
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return machines.yaml in a private copy of the experiments."""
+    shutil.copytree(project_root() / "experiments", tmp_path / "checkout" / "experiments")
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
+    return tmp_path / "checkout" / "experiments" / "machines.yaml"
+
+
+def test_assumed_speeds_match_published_ones() -> None:
+    """Check the assumed speeds against NVIDIA's published images/s for training a ResNet-50.
+
+    Training on an image costs three forward passes of 4,087,136,256 multiply-adds. For GPUs whose assumed speed is only
+    a prediction, the test accepts a larger difference.
+    """
+    per_image = 2 * 3 * 4_087_136_256
+    assert machine_named("a100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(2470, rel=0.1)
+    assert machine_named("v100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(367, rel=0.01)
+
+
+@pytest.mark.parametrize("name", GPUS)
+def test_lower_precision_is_faster(name: str) -> None:
+    """Check the speeds of machines for mistakes: lower precision is faster, and no assumed speed exceeds the peak."""
+    machine = machine_named(name, "here")
+    peaks = machine.peak_tflops
+    assert machine.memory_gb is not None
+    assert machine.assumed_tflops < peaks[machine.assumed_precision]
+    if "tf32" in peaks:
+        assert peaks["float32"] < peaks["tf32"]
+        assert peaks["bf16"] / peaks["tf32"] == pytest.approx(2, rel=0.02)
+
+
+def test_every_profile_names_a_machine() -> None:
+    """Check that the machine of every profile is in machines.yaml."""
+    for name in profile_names():
+        profile, document = read_profile(name)
+        assert machine_named(profile.machine, document.where("machine")).assumed_tflops > 0
+
+
+def test_a_gpu_with_less_memory_than_in_its_data_sheet() -> None:
+    """Check that the reported memory is used if it is below the data sheet's, as for an A100 with 40 GB."""
+    full, half = ("NVIDIA A100-SXM4-80GB", 85_094_825_984), ("NVIDIA A100-SXM4-40GB", 42_297_786_368)
+    assert smallest_gb([full, full]) == 80
+    assert smallest_gb([full, half]) == pytest.approx(42.3, abs=0.01)
+    assert smallest_gb([("NVIDIA B200", 191_000_000_000)]) == 191
+    assert smallest_gb([]) is None
+
+
+def test_a_node_reports_that_its_gpu_is_old() -> None:
+    """Check that a node with an old GPU reports that its runs cannot use bfloat16."""
+    a100, v100 = ("NVIDIA A100-SXM4-80GB", 85_094_825_984, True), ("Tesla V100-SXM2-32GB", 34_079_637_504, False)
+    assert reported_resources([a100, a100]) == {GPU_MEMORY: 80}
+    assert reported_resources([a100, v100]) == {GPU_MEMORY: 32, NO_BFLOAT16: 1}
+    assert reported_resources([]) == {}
+
+
+def test_an_unknown_machine(file: Path) -> None:
+    """Check that the error for an unknown machine says where it was named, and lists the known machines."""
+    with pytest.raises(ConfigError) as error:
+        machine_named("h10", "--gpu")
+    assert str(error.value).startswith("--gpu: ")
+    assert str(error.value).endswith(f"has no machine 'h10'; known: cpu, {', '.join(GPUS)}")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "problem"),
+    [
+        ("assumed_fraction: 0.211", "assumed_fraction: 1.47", r"assumed_fraction: must be above 0 and at most 1"),
+        ("assumed_fraction: 0.211", "assumed_fraction: 0", r"assumed_fraction: must be above 0 and at most 1"),
+        ("reported: [NVIDIA H200]", "reported: [NVIDIA L4]", r"'NVIDIA L4' is listed twice"),
+        ("{float32: 15.7}", "{tf32: 15.7}", r"v100.assumed_precision: peak_tflops has no float32"),
+        ("{float32: 15.7}", "{float16: 15.7}", r"v100.peak_tflops: must be one of float32, tf32, bf16"),
+    ],
+)
+def test_invalid_entries(file: Path, old: str, new: str, problem: str) -> None:
+    """Check that an invalid entry is reported with file and line, whichever machine was requested."""
+    text = file.read_text(encoding="utf-8")
+    assert text.count(old) == 1
+    file.write_text(text.replace(old, new), encoding="utf-8")
+    with pytest.raises(ConfigError, match=rf"machines\.yaml:\d+: machines\..*{problem}"):
+        machine_named("cpu", "here")

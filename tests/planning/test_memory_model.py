@@ -1,0 +1,181 @@
+"""Check the memory predicted before a run starts against torch's own count for an update."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+from unittest.mock import MagicMock, patch
+
+import pytest
+import torch
+from torch import Tensor
+from torch._subclasses.fake_tensor import FakeTensorMode
+
+from harness.config.expand import expand
+from harness.evaluation.logistic_regression import solver
+from harness.evaluation.logistic_regression.solver import fit_path
+from harness.models.norm import set_views
+from harness.models.resnet import Convolution, ResNet, recompute
+from harness.planning.cost_model import RESERVED_BYTES, costs, gpu_bytes
+from harness.specs.datasets import DATASETS
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.training.compilation import compile_networks
+from harness.training.distributed import Ranks
+from harness.training.state import build_state
+from harness.training.step import Plan, update
+
+BYOL = expand("5b", "imagenet", seeds=1, cell="byol").members[0].subject
+SLOW = pytest.mark.long
+
+
+def declared(encoder: str, width: int, size: int, images: int, **changes: Any) -> Pretrain:
+    """Return BYOL's recipe with another encoder, image size and batch size."""
+    assert isinstance(BYOL, Pretrain)
+    return replace(
+        BYOL,
+        model=replace(BYOL.model, encoder=encoder, width=width),
+        data=replace(BYOL.data, image_size=size),
+        schedule=replace(BYOL.schedule, update_batch=images, statistics_batch=images),
+        **changes,
+    )
+
+
+def new_tracker() -> Any:
+    """Return a new object that counts the memory of tensors."""
+    from torch.distributed._tools.mem_tracker import MemTracker  # noqa: PLC0415  # takes seconds to import
+
+    return MemTracker()
+
+
+def counted(spec: Pretrain, recomputes: bool = False) -> float:
+    """Return the peak memory of an update in bytes, counted by torch on tensors without data."""
+    from bench.step_cost import fake_state  # noqa: PLC0415  # takes seconds to import
+
+    images, size = spec.schedule.update_batch, spec.data.image_size
+    tracker = new_tracker()
+    tracker._mod_tracker = MagicMock(
+        is_bw=False, parents={"Global"}
+    )  # torch's own module tracker fails if a network is called twice
+    shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
+    state = fake_state(spec, Ranks.join(images, images), shapes_alone)
+    if recomputes:  # both views in one batch, as in compiled updates on a GPU
+        recompute(state.networks)
+        state.views_together = True
+        for network in state.networks:
+            set_views(network, 2)
+    # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
+    with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
+        views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)
+        plan, ranks = Plan(spec, 1_281_167), Ranks.join(images, images)
+        update(state, plan, 0, [views], ranks)  # the first update allocates the momentum
+        tracker.track_external(*state.networks, state.optimizer, *views)
+        with tracker:
+            update(state, plan, 1, [views], ranks)
+    return float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
+
+
+@pytest.mark.parametrize(
+    ("encoder", "width", "size", "images", "precision"),
+    [
+        ("resnet18", 1, 96, 64, "float32"),
+        ("resnet18", 1, 96, 64, "bfloat16"),
+        pytest.param("resnet50", 1, 224, 64, "bfloat16", marks=SLOW),
+        *(
+            pytest.param(encoder, width, 224, images, "float32", marks=SLOW)
+            for encoder, width in (("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1))
+            for images in (32, 64)
+        ),
+    ],
+)
+def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, precision: Any) -> None:
+    """Check that the predicted memory of an update is within 10 % of torch's count."""
+    spec = declared(encoder, width, size, images, precision=precision)
+    assert gpu_bytes(spec, {}, 1) - RESERVED_BYTES == pytest.approx(counted(spec), rel=0.1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("encoder", "size"), [("resnet18", 96), *(pytest.param(one, 224, marks=SLOW) for one in ("resnet50", "resnet200"))]
+)
+def test_memory_of_an_update_with_recomputed_activations(encoder: str, size: int) -> None:
+    """Check that the predicted memory of an update that recomputes activations is within 10 % of torch's count."""
+    spec = declared(encoder, 1, size, 64, precision="float32")
+    needed = gpu_bytes(spec, {}, 1, recomputes=True) - RESERVED_BYTES
+    assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
+
+
+@pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=pytest.mark.slow)])
+def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
+    """Check the predicted memory of an evaluation (weights and largest activations) against torch's count."""
+    from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
+
+    (member,) = expand("5b", "imagenet", seeds=1, cell="byol").members
+    assert isinstance(member.evaluation, Linear)
+    images, tracker, network = 32, new_tracker(), ResNet(encoder, width, "batch").eval()
+    shapes_alone = FakeTensorMode()
+    leave_shapes(network, shapes_alone)
+    with torch.no_grad(), shapes_alone:
+        tracker.track_external(network)
+        with tracker:
+            network(torch.empty(images, 3, 224, 224))
+    subject = {member.subject_key: declared(encoder, width, 224, images)}
+    needed = gpu_bytes(replace(member.evaluation, batch=images), subject, 1) - RESERVED_BYTES
+    found = float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
+    assert found <= needed * 1.05, (found, needed)
+    assert needed <= found * 2, (found, needed)
+
+
+@pytest.mark.parametrize("dataset", ["food101", "birdsnap"])
+def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the predicted memory of a transfer evaluation against torch's count for smaller logistic regressions.
+
+    Of the transfer datasets, Food-101 has the most images, and Birdsnap the most classes. The test uses a twentieth of
+    the images, features and classes, so that each side of every matrix is 20 times shorter.
+    """
+    facts, encoder = DATASETS[dataset], costs().encoders["resnet50_x1"]
+    member = next(one for one in expand("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
+    needed = gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - RESERVED_BYTES
+    images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
+    monkeypatch.setattr(solver, "ROWS", solver.ROWS // 20)
+    torch.manual_seed(0)
+    features, tracker = torch.randn(images, width), new_tracker()
+    tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})
+    tracker.track_external(features)
+    with tracker:
+        list(fit_path(features, torch.arange(images) % classes, classes, (1e5, 1.0, 1e-2), iterations=12))
+    found = 20**2 * float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
+    found += 4 * encoder.parameters
+    assert found <= needed, (found, needed)
+    assert needed <= found * 1.5, (found, needed)
+
+
+def test_gpus_share_the_images_but_not_the_networks() -> None:
+    """Check that each GPU needs memory for all networks, but only for its part of the images."""
+    assert isinstance(BYOL, Pretrain)
+    one, eight, sixteen = (gpu_bytes(BYOL, {}, workers) for workers in (1, 8, 16))
+    assert one - eight == pytest.approx(7 * (eight - sixteen) * 2)
+    assert eight < 60e9 < one
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
+def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
+    """Check that a compiled update keeps as many bytes for its backward pass as experiments/costs.yaml says."""
+    images, size = 4, min(costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96))
+    spec, ranks = declared(encoder, width, size, images, precision="float32"), Ranks.join(images, images)
+    state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, 1_281_167)
+    compile_networks(state, "aot_eager_decomp_partition")  # this compiler back end generates no kernels
+    views = [(torch.randn(images, 3, size, size), torch.randn(images, 3, size, size))]
+    update(state, plan, 0, views, ranks)  # the first update compiles the networks
+    ours = {one.untyped_storage().data_ptr() for each in state.networks for one in each.state_dict().values()}
+    kept: dict[int, Tensor] = {}
+
+    def keep(tensor: Tensor) -> Tensor:
+        kept[tensor.untyped_storage().data_ptr()] = tensor
+        return tensor
+
+    with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):
+        update(state, plan, 1, views, ranks)
+    found = sum(tensor.untyped_storage().nbytes() for place, tensor in kept.items() if place not in ours)
+    assert found / (2 * images) == pytest.approx(costs().encoders[f"{encoder}_x{width}"].kept_bytes[size], rel=0.1)

@@ -1,0 +1,179 @@
+"""Check the speeds measured on finished runs, and that plans based on these speeds predict the times of these runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.core.from_dict import structure
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.planning.cost_model import Scale, Speed, cost, costs, device_seconds, speeds
+from harness.planning.machines import Machine, machine_named
+from harness.planning.plan import make_plan
+from harness.specs.costs import Form
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import plain, run_key
+from harness.tracking.record import REHEARSAL, Record, Runs, write_spec
+
+Writing = Callable[..., Record]
+ON_A100: dict[str, Any] = {"environment": {"device": "NVIDIA A100-SXM4-80GB", "threads": 12, "world": 8}}
+
+
+@pytest.fixture
+def a100() -> Machine:
+    """Return the machine that is named in the records of this test."""
+    return machine_named("a100", "here")
+
+
+def test_speed_is_all_operations_divided_by_all_device_time(
+    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+) -> None:
+    """Check that the speed of similar runs is their total number of operations divided by their total device time."""
+    first, second, _ = two_cells.members
+    flops = [member.subject.work(costs(), {}).flops for member in (first, second)]
+    write(first.subject, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
+    write(second.subject, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
+    found = speeds(runs, a100)
+    assert list(found) == [Form("pretrain", "resnet_tiny_x1", 16)]
+    assert found["pretrain", "resnet_tiny_x1", 16].runs == 2
+    assert found["pretrain", "resnet_tiny_x1", 16].tflops == pytest.approx(sum(flops) / 32 / 1e12, rel=1e-12)
+    write_spec(runs, first.subject)
+    write(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
+    one = speeds(runs, a100)["linear", "resnet_tiny_x1", 16]
+    assert one.tflops == pytest.approx(first.evaluation.work(costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12)
+
+
+def test_the_time_for_compiling_is_not_extrapolated(
+    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+) -> None:
+    """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
+    subject = two_cells.members[0].subject
+    assert isinstance(subject, Pretrain)
+    write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
+    assert cost(subject, {}, Scale(a100, speeds(runs, a100))).device_hours == pytest.approx(2 / 3600)
+
+
+def test_other_seeds_are_planned_at_the_measured_time(
+    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+) -> None:
+    """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
+    subject = two_cells.members[0].subject
+    assert isinstance(subject, Pretrain)
+    write(subject, "done", cost={"worker_s": 7200.0}, **ON_A100)
+    scale = Scale(a100, speeds(runs, a100))
+    assert cost(replace(subject, seed=1), {}, scale).device_hours == pytest.approx(2, rel=1e-12)
+    assert make_plan([two_cells], runs, scale).runs[0].cost.device_hours == pytest.approx(2, rel=1e-12)
+
+
+@pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
+def test_only_completed_runs_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine, state: str) -> None:
+    """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
+    write(two_cells.members[0].subject, state, cost={"worker_s": 8.0}, **ON_A100)
+    assert speeds(runs, a100) == {}
+
+
+def test_records_that_do_not_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine) -> None:
+    """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
+    first, second, third = two_cells.members
+    subject = first.subject
+    assert isinstance(subject, Pretrain)
+    write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
+    write(second.subject, "done", cost={}, **ON_A100)
+    odd = replace(subject, model=replace(subject.model, width=9))
+    write(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
+    write(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
+    damaged = runs.folder("0" * 16) / "record.json"
+    damaged.parent.mkdir()
+    damaged.write_text("{")
+    assert speeds(runs, a100) == {}
+    assert set(speeds(runs, machine_named("h200", "here"))) == {Form("pretrain", "resnet_tiny_x1", 16)}
+
+
+def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: Expansion) -> None:
+    """Check that device time is counted in core-seconds on a CPU and in GPU-seconds on a GPU."""
+    spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
+    cpu = write(two_cells.members[0].subject, "done", environment={"device": "cpu", "threads": 3}, **spent)
+    gpu = write(two_cells.members[0].subject, "done", **ON_A100, **spent)
+    assert device_seconds(cpu, machine_named("cpu", "here")) == 24
+    assert device_seconds(gpu, machine_named("a100", "here")) == 8
+    assert device_seconds(gpu, machine_named("cpu", "here")) == 0
+
+
+def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: Expansion, a100: Machine) -> None:
+    """Check that if evaluations are trained together, the whole training time counts for each of them.
+
+    An evaluation that is trained alone takes about as long.
+    """
+    spent = {"worker_s": 4.0, "companions_worker_s": 8.0}
+    assert device_seconds(write(two_cells.members[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
+
+
+@settings(max_examples=20, deadline=None)
+@given(seconds=st.lists(st.floats(0.1, 1e6), min_size=1, max_size=6))
+def test_planned_hours_of_measured_runs_add_up(
+    tmp_path_factory: pytest.TempPathFactory, tiny: tuple[Pretrain, Linear], seconds: list[float]
+) -> None:
+    """Check that the planned hours of measured runs add up to the hours they really took."""
+    runs, machine = Runs(tmp_path_factory.mktemp("runs")), machine_named("a100", "here")
+    specs = [replace(tiny[0], seed=seed) for seed in range(len(seconds))]
+    for spec, one in zip(specs, seconds, strict=True):
+        facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": plain(spec), "commit": ""}
+        runs.write(structure(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
+    scale = Scale(machine, speeds(runs, machine))
+    planned = sum(cost(spec, {}, scale).device_hours for spec in specs)
+    assert planned == pytest.approx(sum(seconds) / 3600, rel=1e-9)
+
+
+def test_executed_runs_are_planned_at_the_time_they_took(
+    runs: Runs, place: RunContext, tiny: tuple[Pretrain, Linear]
+) -> None:
+    """Check that the plan reads the records of executed runs: it predicts the time that these runs took."""
+    subject, evaluation = tiny
+    took = {}
+    for spec in (subject, evaluation):
+        spent = execute(write_spec(runs, spec), place).cost
+        took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.pretrains else 0)
+    cpu = machine_named("cpu", "here")
+    scale = Scale(cpu, speeds(runs, cpu))
+    subjects = {evaluation.subject: subject}
+    for spec in (subject, evaluation):
+        assert scale.speed(cost(spec, subjects, scale).form).runs == 1
+        assert cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
+
+
+def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: Expansion, a100: Machine) -> None:
+    """Check that four runs that share a GPU for an hour count as one GPU-hour."""
+    environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
+    record = write(two_cells.members[0].subject, "done", cost={"worker_s": 3600.0}, environment=environment)
+    assert device_seconds(record, a100) == 900
+
+
+def test_all_rehearsed_runs_of_a_form_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine) -> None:
+    """Check that speeds measured in a rehearsal are averaged over all runs of the same kind, encoder and image size."""
+    subjects = [member.subject for member in two_cells.members[:2]]
+    rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
+    for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
+        write_spec(rehearsal, spec)
+        rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
+    (speed,) = speeds(runs, a100).values()
+    flops = sum(spec.work(costs(), {}).flops / spec.updates for spec in subjects if isinstance(spec, Pretrain))
+    assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
+
+
+def test_a_rehearsed_logistic_regression_has_no_speed(runs: Runs, write: Writing, a100: Machine) -> None:
+    """Check that a plan works after the rehearsal of a logistic regression, which has no updates to measure."""
+    member = expand("3", "laptop", 1, "linear_byol_pets").members[0]
+    rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
+    for spec in (member.subject, member.evaluation):
+        write_spec(rehearsal, spec)
+    rehearsal.write(write(member.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
+    assert speeds(runs, a100) == {}

@@ -1,0 +1,137 @@
+"""Check the predicted wall time of a sweep against the real scheduler and against the bounds of list scheduling."""
+
+from __future__ import annotations
+
+import heapq
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from harness.config.expand import expand
+from harness.core.errors import ConfigError
+from harness.planning.budget import EXCHANGE_IMAGES, Cluster, wall_hours
+from harness.planning.cost_model import Cost, Scale
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan, Planned
+from harness.specs.costs import Form
+from harness.specs.linear import Linear
+from harness.tracking.record import Runs
+
+pytest.importorskip("ray.tune")
+from harness.scheduling.capacity import Demand
+from harness.scheduling.retries import Attempts
+from harness.scheduling.scheduler import Scheduler
+
+MEMBER = expand("5b", "imagenet", seeds=1, cell="byol").members[0]
+
+CHOICE = expand("8", "imagenet", seeds=1, cell="byol").members[0].evaluation
+
+
+def pretraining(key: str, hours: float) -> Planned:
+    """Return a run without dependencies."""
+    cost = Cost(Form("pretrain", "resnet50_x1", 224), 0.0, hours, 0)
+    return Planned(key, MEMBER.subject, "missing", (), 0, cost)
+
+
+def evaluation(key: str, subject: str, hours: float) -> Planned:
+    """Return an evaluation of `subject` that cannot be trained together with other evaluations."""
+    spec: Linear = replace(MEMBER.evaluation, subject=subject, seed=int.from_bytes(key.encode()))
+    return Planned(key, spec, "missing", (), 0, Cost(Form("linear", "resnet50_x1", 224), 0.0, hours, 0))
+
+
+def choice(key: str, candidates: tuple[str, ...], hours: float) -> Planned:
+    """Return a run that selects the best of `candidates`, and therefore starts after them."""
+    spec = replace(CHOICE, candidates=candidates)
+    return Planned(key, spec, "missing", (), 0, Cost(Form("choice", "resnet50_x1", 224), 0.0, hours, 0))
+
+
+@st.composite
+def sweeps(draw: st.DrawFn) -> list[Planned]:
+    """Draw random runs of every kind that take whole hours, so that many of them end at the same time."""
+    first = [pretraining(f"p{number}", draw(st.integers(1, 6))) for number in range(draw(st.integers(0, 5)))]
+    subjects = st.sampled_from([*(run.key for run in first), "finished"])
+    last = [
+        evaluation(f"e{number}", draw(subjects), draw(st.integers(1, 6))) for number in range(draw(st.integers(0, 6)))
+    ]
+    tried = st.lists(st.sampled_from([*(run.key for run in last), "finished"]), min_size=1, max_size=4, unique=True)
+    choices = [
+        choice(f"c{number}", tuple(draw(tried)), draw(st.integers(0, 3))) for number in range(draw(st.integers(0, 3)))
+    ]
+    return [*first, *last, *choices]
+
+
+def driven(todo: list[Planned], places: int) -> float:
+    """Return the time at which the last run ends if the real scheduler assigns a run whenever a slot is free."""
+    plan = Plan("imagenet", tuple(todo), {}, 0, Scale(machine_named("h100", "here")))
+    demands = {run.key: Demand(workers=1, cpus=1, gpu=0.0) for run in todo}
+    nodes, attempts = {"node": {"CPU": float(places)}}, Attempts(Runs(Path()))
+    frontier = Scheduler(
+        plan.missing, {"finished"}, lambda run: run.status, demands, lambda: nodes, attempts, pytest.fail
+    )
+    numbers = {run.key: number for number, run in enumerate(todo)}
+    going: list[tuple[float, int, str]] = []
+    clock, trials = 0.0, 0
+    while True:
+        while isinstance(answer := frontier.suggest(str(trials)), dict):
+            number = numbers[answer["key"]]
+            heapq.heappush(going, (clock + todo[number].cost.device_hours, number, str(trials)))
+            trials += 1
+        if not going:
+            assert not frontier.skipped
+            assert trials == len(todo)
+            return clock
+        clock, _, trial = heapq.heappop(going)
+        frontier.on_trial_complete(trial, {"state": "done"})
+
+
+@given(todo=sweeps(), places=st.integers(1, 4))
+def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[Planned], places: int) -> None:
+    """Check that the predicted hours equal those of a simulation with the sweep's own scheduler."""
+    assert wall_hours(todo, Cluster(places)) == driven(todo, places)
+
+
+@given(todo=sweeps(), places=st.integers(1, 4), per_run=st.integers(1, 3), rest=st.integers(0, 2))
+def test_bounds_of_list_scheduling(todo: list[Planned], places: int, per_run: int, rest: int) -> None:
+    """Check the predicted time against lower bounds (longest chain, work per slot) and Graham's upper bound."""
+    cluster = Cluster(places * per_run + min(rest, per_run - 1), per_run)
+    hours = {run.key: cluster.hours_of(run) for run in todo}
+    chains: dict[str, float] = {}
+    for run in todo:  # each run comes after the runs that it depends on
+        chains[run.key] = hours[run.key] + max((chains.get(key, 0.0) for key in run.spec.needs), default=0.0)
+    chain = max(chains.values(), default=0.0)
+    work = sum(hours.values()) / places
+    wall = wall_hours(todo, cluster)
+    assert max(chain, work) <= wall + 1e-9
+    assert wall <= work + (1 - 1 / places) * chain + 1e-9
+
+
+def test_evaluations_wait_for_their_pretraining() -> None:
+    """Check that a second device stays idle until the only pretraining has ended."""
+    todo = [pretraining("p", 10.0), evaluation("a", "p", 2.0), evaluation("b", "p", 3.0)]
+    assert wall_hours(todo, Cluster(2)) == 13
+    assert wall_hours(todo, Cluster(1)) == 15
+    pretraining_exchanges, evaluation_exchanges = 1 + EXCHANGE_IMAGES / 512, 1 + EXCHANGE_IMAGES / 128
+    assert wall_hours(todo, Cluster(16, 8)) == 10 / 8 * pretraining_exchanges + 3 / 8 * evaluation_exchanges
+    assert wall_hours([], Cluster(2)) == 0
+
+
+def test_a_choice_waits_for_all_its_candidates() -> None:
+    """Check that the best candidate is selected as soon as the last unfinished candidate has ended."""
+    todo = [evaluation("a", "finished", 2.0), evaluation("b", "finished", 5.0), choice("c", ("a", "b", "old"), 1.0)]
+    assert wall_hours(todo, Cluster(2)) == 6
+    assert wall_hours(todo, Cluster(1)) == 8
+
+
+def test_a_run_gets_all_its_devices_at_once() -> None:
+    """Check that a run starts only when all its devices are free, and that too few devices for a run are refused."""
+    todo = [pretraining(key, 4.0) for key in "abc"]
+    assert wall_hours(todo, Cluster(11, 4)) == 2 * wall_hours(todo[:1], Cluster(4, 4))
+    alone = [wall_hours(todo[:1], Cluster(devices, devices)) for devices in (2, 11, 2)]
+    assert wall_hours(todo, Cluster(11, 2, workers={"b": 11})) == sum(alone), (
+        "b needs all GPUs, so a, b and c run one after another"
+    )
+    with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by --gpus-per-run or HARNESS_WORKERS"):
+        Cluster(3, 4)

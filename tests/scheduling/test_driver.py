@@ -1,0 +1,191 @@
+"""Check that runs that cannot finish do not block a sweep, and that a sweep starts its trials quickly."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.planning.plan import Plan, subject_of
+from harness.planning.site import Site
+from harness.tracking.lease import read_owner
+from harness.tracking.record import Runs, last_attempt
+
+pytest.importorskip("ray.tune")
+from ray.tune.experiment import Trial
+from ray.tune.search import Searcher
+
+from bench.scale import waiting
+from harness.scheduling import driver as sweep_module
+from harness.scheduling import ray_cluster, retries
+from harness.scheduling.driver import Outcome, sweep
+from harness.scheduling.scheduler import Scheduler
+
+pytestmark = pytest.mark.ray
+
+
+class Killer(threading.Thread):
+    """A thread that kills each process that begins to execute a given run, as if the run had crashed it."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(daemon=True)
+        self._folder, self.over, self.killed = folder, threading.Event(), set[int]()
+
+    def run(self) -> None:
+        while not self.over.wait(0.05):
+            owner = read_owner(last_attempt(self._folder))
+            if owner is not None and owner.pid not in (*self.killed, os.getpid()):
+                self.killed.add(owner.pid)
+                os.kill(owner.pid, signal.SIGKILL)
+
+
+def lines(folder: Path) -> list[dict[str, object]]:
+    """Return the recorded attempts of a run."""
+    return [json.loads(line) for line in (folder / "attempts.jsonl").read_text().splitlines()]
+
+
+def test_an_unreadable_status_is_read_again_later(
+    runs: Runs, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a run whose status cannot be read counts as running and is checked again later."""
+    monkeypatch.setattr(sweep_module, "status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
+    run = planned(two_cells).runs[0]
+    assert [sweep_module._status_of(runs, run) for _ in range(2)] == ["running", "done"]
+
+
+@pytest.fixture
+def driven(
+    tmp_path: Path, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[Callable[[Scheduler], None]], Outcome]:
+    """Return a function `drive(tune)`, which runs a sweep on failing storage and calls `tune` instead of Ray Tune."""
+    nodes = {"node": {"CPU": 4.0}}
+    monkeypatch.setattr(sweep_module, "connected", lambda _: nullcontext([*nodes.values()]))
+    monkeypatch.setattr(sweep_module, "living", lambda: nodes)
+    monkeypatch.setattr(sweep_module, "leaving", set)
+    monkeypatch.setattr(sweep_module, "anchor", lambda: lambda: True)
+    monkeypatch.setattr(sweep_module, "status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
+
+    def drive(tune: Callable[[Scheduler], None]) -> Outcome:
+        monkeypatch.setattr(sweep_module, "_tune", lambda scheduler, *_: tune(scheduler))
+        return sweep(planned(two_cells), Site(home=tmp_path, data=tmp_path, tracking_uri=""), lambda _: None)
+
+    return drive
+
+
+def test_runs_on_a_node_that_leaves_are_asked_to_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a node that will be shut down gets no more runs, and that its runs are asked to stop."""
+    monkeypatch.setattr(sweep_module, "living", lambda: {"a1": {"CPU": 4.0}, "b2": {"CPU": 8.0}})
+    monkeypatch.setattr(sweep_module, "leaving", lambda: {"a1"})
+    assert sweep_module.staying(tmp_path / "stop") == {"b2": {"CPU": 8.0}}
+    assert [path.name for path in tmp_path.iterdir()] == ["stop-a1"]
+
+
+def finish(scheduler: Scheduler) -> None:
+    """Take each run from the scheduler and report it as done."""
+    while scheduler.suggest("trial") != Searcher.FINISHED:
+        scheduler.on_trial_complete("trial", {"state": "done"})
+
+
+def test_a_finished_sweep_succeeds_despite_storage_errors(driven: Callable[..., Outcome]) -> None:
+    """Check that a sweep succeeds if all of its runs were reported as done, even if storage fails afterwards."""
+    outcome = driven(finish)
+    assert (outcome.failed, outcome.skipped) == ((), ())
+
+
+def test_nothing_is_written_into_a_run_that_cannot_be_read(
+    driven: Callable[..., Outcome], runs: Runs, two_cells: Expansion
+) -> None:
+    """Check that nothing is written into the folder of a run whose record is unreadable."""
+    folder = runs.folder(two_cells.members[0].subject_key)
+    folder.mkdir(parents=True)
+    (folder / "record.json").write_text("{")
+    driven(finish)
+    assert [path.name for path in folder.iterdir()] == ["record.json"]
+
+
+def test_an_interrupted_sweep_raises_an_error(driven: Callable[..., Outcome]) -> None:
+    """Check that a sweep raises KeyboardInterrupt if Ray Tune returns before all runs have ended."""
+
+    def stop_early(scheduler: Scheduler) -> None:
+        assert isinstance(scheduler.suggest("trial"), dict)
+        scheduler.on_trial_complete("trial", {"state": "done"})
+
+    with pytest.raises(KeyboardInterrupt):
+        driven(stop_early)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_runs_that_always_fail(
+    tmp_path: Path,
+    data: Path,
+    runs: Runs,
+    planned: Callable[..., Plan],
+    two_cells: Expansion,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Check a sweep in which one run kills its worker, one always raises an error, and one succeeds."""
+    monkeypatch.setattr(retries, "LOST_RETRIES", 1)
+    monkeypatch.setattr(retries, "OWN_RETRIES", 1)
+    plan = planned(two_cells)
+    poison, raising = (run for run in plan.runs if run.kind == "pretrain")
+    runs.folder(raising.key).mkdir(parents=True)
+    (runs.folder(raising.key) / "spool.jsonl").mkdir()  # makes the run fail, because it cannot write this file
+    began_unix_s = time.time()
+    site, said = Site(home=tmp_path, data=data, tracking_uri=""), list[str]()
+    killer = Killer(runs.folder(poison.key))
+    killer.start()
+    outcome = sweep(plan, site, said.append)
+    killer.over.set()
+
+    assert {run.key for run in outcome.failed} == {poison.key, raising.key}
+    assert {subject_of(run.spec) for run in outcome.skipped} == {poison.key, raising.key}
+    (untrained,) = (run for run in plan.runs if run not in (*outcome.failed, *outcome.skipped))
+    states = {key: (record and record.state) for key in runs.keys() for record in [runs.read(key)]}  # noqa: SIM118
+    assert states == {untrained.key: "done", poison.key: "failed", raising.key: "failed"}
+    assert len(killer.killed) == 2
+    died, raised = lines(runs.base(poison.key)), lines(runs.base(raising.key))
+    assert [line["fault"] for line in (*died, *raised)] == ["node or worker"] * 2 + ["run"] * 2
+    assert "its process died" in outcome.reasons[poison.key]
+    assert "IsADirectoryError" in outcome.reasons[raising.key]
+    assert all("(attempt 2; see attempts.jsonl)" in reason for reason in outcome.reasons.values())
+    record = runs.read(poison.key)
+    assert record is not None
+    assert record.error == outcome.reasons[poison.key]
+    assert began_unix_s <= float(str(died[0]["time_unix_s"])) <= time.time()
+    assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_trials_start_together_and_reuse_processes(
+    tmp_path: Path, runs: Runs, planned: Callable[..., Plan], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that Tune starts several trials at once, and reuses processes although other runs have two workers."""
+    pending = list[int]()
+
+    def count(_self: object, iteration: int, trials: list[Trial], **_info: object) -> None:
+        pending.append(sum(trial.status == "PENDING" for trial in trials))
+
+    monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
+    monkeypatch.setattr(retries.HangingRuns, "on_step_begin", count)
+    monkeypatch.setattr(sweep_module, "_trial", waiting(0.0))
+    monkeypatch.setattr(ray_cluster, "cores", lambda: 4)
+    plan = planned(expand("5b", "laptop", seeds=4))
+    outcome = sweep(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
+    assert (outcome.failed, outcome.skipped) == ((), ())
+    assert max(pending) > 1
+    pids = [record.environment["pid"] for run in plan.runs if run.kind == "linear" and (record := runs.read(run.key))]
+    assert len(pids) == 36
+    assert len(set(pids)) < len(pids) / 2

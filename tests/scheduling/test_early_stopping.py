@@ -1,0 +1,213 @@
+"""Test which trainings of a search are stopped, with measurements that the tests write themselves."""
+
+from __future__ import annotations
+
+import random
+import time
+import uuid
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+pytest.importorskip("ray.tune")
+
+from harness.cli import main
+from harness.config.expand import expand
+from harness.config.sweeps import stopped_file
+from harness.execution.run_observer import RunObserver
+from harness.planning.plan import Plan
+from harness.scheduling.capacity import Demand
+from harness.scheduling.early_stopping import searches_of
+from harness.scheduling.retries import Attempts
+from harness.scheduling.scheduler import STOPPED, Scheduler
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import STOPPED_EARLY, Record, Runs
+from tests.support import CHECKOUT
+
+TRIALS = 12
+UPDATES = [*range(41, 405, 41), 405]  # after these updates, the trainings of the tests report their accuracy
+SCORES = np.random.RandomState(0).uniform(20, 90, (TRIALS, len(UPDATES)))
+
+
+class Driver:
+    """A sweep of a search with the real scheduler, whose trainings report SCORES instead of training."""
+
+    def __init__(self, planned: Callable[..., Plan], runs: Runs, write: Callable[..., Record]) -> None:
+        self.planned, self.runs, self.write = planned, runs, write
+        self.said: list[str] = []
+        self.ends: dict[str, str] = {}  # the states of the runs that end before their first measurement
+
+    def declare(self, *options: str) -> None:
+        over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
+        assert main(["search", "byol_r50_300ep", *over, "--name", "mine", "--plan", *options]) == 0
+        self.keys = [member.subject_key for member in expand("mine", "laptop").members if member.pretraining]
+
+    def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
+        """Start the sweep, or start it again as after a crash of its driver."""
+        self.plan = plan = self.planned(*(replace(expand("mine", "laptop"), table=name) for name in tables))
+        (self.search,) = searches_of(plan, self.runs, self.said.append)
+        self.running: dict[str, dict[str, Any]] = {}
+        self.scheduler = Scheduler(
+            plan.missing,
+            plan.keys() - {run.key for run in plan.missing},
+            lambda _: "interrupted",
+            dict.fromkeys(plan.specs, Demand(workers=1, cpus=1, gpu=0.0)),
+            lambda: {"node": {"CPU": float(places)}},
+            Attempts(self.runs),
+            pytest.fail,
+        )
+        self.scheduler.searches = [self.search]
+
+    def work(self, seed: int = 0, attempts: int = 1000) -> None:
+        """Let attempts end in a random order, until the sweep is complete."""
+        order = random.Random(seed)
+        for _ in range(attempts):
+            while isinstance(config := self.scheduler.suggest(trial := uuid.uuid4().hex), dict):
+                self.running[trial] = config
+            if not self.running:
+                assert self.scheduler.complete
+                return
+            trial = order.choice(list(self.running))
+            self.scheduler.on_trial_complete(trial, {"state": self._attempt(self.running.pop(trial))})
+
+    def _attempt(self, config: dict[str, Any]) -> str:
+        key = config["key"]
+        if key in self.keys and key not in self.ends:
+            self.write(self.plan.specs[key], "running")
+            observer = RunObserver(self.runs.folder(key), lambda: None, rung_update=config["rung_update"])
+            for update, score in list(zip(UPDATES, SCORES[self.keys.index(key)], strict=True))[self.made(key) :]:
+                observer.report(update - 1, {"pretrain.loss": 1.0})
+                assert not observer.stopping()
+                observer.report(update, {"pretrain.knn_valid": score, "pretrain.knn_valid_top5": 100 - score})
+                if observer.stopping():
+                    return STOPPED
+        return self.write(self.plan.specs[key], self.ends.get(key, "done")).state
+
+    def made(self, key: str) -> int:
+        """Return how many tenths of its updates a training has made."""
+        return len(MetricLog(self.runs.folder(key) / "spool.jsonl").read()) // 2
+
+    def tenths(self) -> list[int]:
+        return [self.made(key) for key in self.keys]
+
+
+@pytest.fixture
+def driver(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    planned: Callable[..., Plan],
+    runs: Runs,
+    write: Callable[..., Record],
+) -> Driver:
+    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    return Driver(planned, runs, write)
+
+
+def asha(scores: np.ndarray) -> list[int]:
+    """Return after how many tenths each training ends, if it must be in the best quarter of the earlier ones."""
+    known: dict[int, list[float]] = {2: [], 6: []}
+
+    def end(own: np.ndarray) -> int:
+        for tenth, earlier in known.items():
+            earlier.append(own[tenth - 1])
+            if len(earlier) > 1 and earlier[-1] < np.percentile(earlier[:-1], 75):
+                return tenth
+        return 10
+
+    return [end(own) for own in scores]
+
+
+@pytest.mark.parametrize(("places", "crashes"), [(1, 0), (TRIALS, 0), (5, 4)])
+def test_only_the_best_quarter_continues(driver: Driver, places: int, crashes: int) -> None:
+    """Check the decisions against ASHA's rule, whatever the order in which trainings arrive, and despite crashes."""
+    driver.declare()
+    for crash in range(crashes):
+        driver.start(places)
+        driver.work(crash, attempts=3)
+        stopped_file("mine", "laptop").unlink(missing_ok=True)
+    driver.start(places)
+    driver.work()
+    expected = asha(SCORES)
+    assert set(expected) == {2, 6, 10}
+    assert driver.tenths() == expected
+    assert driver.search.lines() == [
+        f"mine, rung at 20%: {TRIALS} compared, {TRIALS - expected.count(2)} continued",
+        f"mine, rung at 60%: {TRIALS - expected.count(2)} compared, {expected.count(10)} continued",
+    ]
+
+
+def test_another_metric(driver: Driver) -> None:
+    """Check that `--metric` chooses the accuracy by which trainings are compared."""
+    driver.declare("--metric", "knn.valid.top5")
+    driver.start()
+    driver.work()
+    assert driver.tenths() == asha(100 - SCORES) != asha(SCORES)
+
+
+def test_nothing_waits_for_trainings_that_have_ended(driver: Driver) -> None:
+    """Check that later trials are judged if earlier ones fail, diverge, or finish without measurements."""
+    driver.declare()
+    driver.ends = dict(zip(driver.keys, ("failed", "diverged", "done"), strict=False))
+    driver.start(TRIALS)
+    driver.work()
+    assert driver.tenths() == [0, 0, 0, *asha(SCORES[3:])]
+
+
+def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that stopped trainings and their evaluations leave the plan, and that the table says at which update."""
+    driver.declare()
+    driver.start()
+    driver.work()
+    stopped = {key: UPDATES[end - 1] for key, end in zip(driver.keys, asha(SCORES), strict=True) if end < 10}
+    after = expand("mine", "laptop")
+    assert after.stopped == stopped
+    assert len(driver.said) == len(stopped)
+    assert {key for key in driver.keys if (driver.runs.folder(key) / STOPPED_EARLY).exists()} == stopped.keys()
+    assert replace(after, stopped={}).runs().keys() - after.runs().keys() == driver.scheduler.dropped
+    assert len(driver.scheduler.dropped) == 2 * len(stopped)
+    capsys.readouterr()
+    assert main(["report", "mine"]) == 0
+    assert capsys.readouterr().out.count("| 82 ") == asha(SCORES).count(2)
+
+
+def test_trainings_of_other_tables_go_on(driver: Driver) -> None:
+    """Check that a training is not stopped if another table of the same plan needs it."""
+    driver.declare()
+    driver.start(tables=("mine", "other"))
+    driver.work()
+    assert driver.tenths() == [10] * TRIALS
+
+
+def test_a_budget_of_wall_time(driver: Driver) -> None:
+    """Check that time adds up over crashes, that begun trainings end, and that more time lets the others begin."""
+    driver.declare("--budget-hours", "3")
+    for _ in range(2):
+        driver.start()
+        driver.work(attempts=2)
+        assert 0 not in expand("mine", "laptop").stopped.values()
+        driver.search.count_time(time.monotonic() + 2 * 3600)
+    driver.work()
+    assert driver.tenths() == [*asha(SCORES[:2]), *[0] * (TRIALS - 2)]
+    assert main(["search", "mine", "--budget-hours", "9", "--plan"]) == 0
+    driver.start()
+    driver.work()
+    assert driver.tenths() == asha(SCORES)
+
+
+@pytest.mark.parametrize("scheduler", ["median", "none"])
+def test_other_schedulers(scheduler: str, driver: Driver) -> None:
+    """Check that the median rule stops a training that is worse than most of at least three, and `none` stops none."""
+    driver.declare("--scheduler", scheduler)
+    driver.start(4)
+    driver.work()
+    if scheduler == "none":
+        assert driver.tenths() == [10] * TRIALS
+    else:
+        worse = [trial >= 3 and SCORES[trial, 1] < np.median(SCORES[:trial, 1]) for trial in range(TRIALS)]
+        assert any(worse)
+        assert [end == 2 for end in driver.tenths()] == worse

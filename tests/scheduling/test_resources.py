@@ -1,0 +1,226 @@
+"""Check the GPUs and CPUs that runs request, for the paper's tables and for encoders with different memory needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+from torch import Tensor
+
+from harness.config.expand import expand
+from harness.config.rehearsal import rehearsed, stand_ins
+from harness.core.errors import ConfigError
+from harness.models.resnet import ResNet
+from harness.planning.cost_model import Cost, costs
+from harness.planning.machines import GPU_MEMORY, NO_BFLOAT16, Gpus, gpus_of, machine_named
+from harness.planning.plan import Plan, Planned
+from harness.planning.site import Site, read_site
+from harness.planning.workers import SMALL_UPDATE_FLOPS
+from harness.scheduling.capacity import Demand, Rehearsed, choices, demands
+from harness.specs.costs import Form
+from harness.specs.logistic import FrozenData, Logistic, Strengths
+
+WHOLE = Demand(workers=1, cpus=8, gpu=1.0)
+QUARTER = Demand(workers=1, cpus=2, gpu=0.25)
+
+
+def here(workers: int = 1, gpu_share: float | None = None) -> Site:
+    """Return settings with eight threads per worker."""
+    nowhere = Path("/nowhere")
+    return Site(home=nowhere, data=nowhere, tracking_uri="", workers=workers, threads=8, gpu_share=gpu_share)
+
+
+@pytest.fixture
+def by_kind(planned: Callable[..., Plan]) -> Callable[..., dict[str, set[Demand]]]:
+    """Return a function that maps each kind of run in the given tables to the resources that such runs request."""
+
+    def asked(profile: str, *tables: str, gpus: int = 4, place: Site | None = None) -> dict[str, set[Demand]]:
+        plan = planned(*(expand(table, profile, seeds=1) for table in tables))
+        found = demands(plan, place or here(), Gpus(gpus))
+        assert set(found) == {run.key for run in plan.missing}
+        return {run.kind: {found[one.key] for one in plan.missing if one.kind == run.kind} for run in plan.missing}
+
+    return asked
+
+
+def test_demands_without_gpus(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+    """Check that without GPUs, HARNESS_WORKERS applies to all runs except small evaluations, which get one worker."""
+    whole = Demand(workers=2, cpus=8, gpu=0.0)
+    one = replace(whole, workers=1)
+    assert by_kind("imagenet", "5b", gpus=0) == {"pretrain": {one}, "linear": {one}}
+    assert by_kind("imagenet", "5b", gpus=0, place=here(workers=2)) == {"pretrain": {whole}, "linear": {whole}}
+    assert by_kind("laptop", "5b", gpus=0, place=here(workers=2)) == {"pretrain": {whole}, "linear": {one}}
+
+
+def test_demands_at_the_paper_s_scale(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+    """Check that ImageNet runs get whole GPUs, while ResNet-18 on CIFAR-10 and runs without training share GPUs."""
+    assert by_kind("imagenet", "5b") == {"pretrain": {WHOLE}, "linear": {WHOLE}}
+    assert by_kind("imagenet", "raft1") == {"pretrain": {QUARTER}, "linear": {QUARTER}}
+    semi = by_kind("imagenet", "2a")
+    assert (semi["finetune"], semi["choice"]) == ({WHOLE}, {QUARTER})
+
+
+def test_demands_on_the_digits(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+    """Check that runs on the digits dataset take a quarter of a GPU."""
+    asked = by_kind("laptop", "5b", "2a", "16")
+    assert set(asked) == {"pretrain", "linear", "finetune", "choice"}
+    assert all(found == {QUARTER} for found in asked.values())
+
+
+def test_only_large_runs_get_several_workers(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+    """Check that HARNESS_WORKERS applies to pretrainings and large evaluations; small ones get one worker."""
+    eight = Demand(workers=8, cpus=8, gpu=1.0)
+    semi = by_kind("imagenet", "2a", place=here(workers=8))
+    assert semi == {"pretrain": {eight}, "finetune": {eight}, "choice": {QUARTER}}
+    assert by_kind("imagenet", "raft1", place=here(workers=8)) == {"pretrain": {eight}, "linear": {QUARTER}}
+
+
+def test_the_number_of_workers_without_settings(planned: Callable[..., Plan]) -> None:
+    """Check that by default, GPU memory determines a run's workers, and a node's CPU cores determine their threads."""
+    plan = planned(expand("5b", "imagenet", seeds=1))
+    nowhere = Path("/nowhere")
+    nodes = [{"CPU": 96.0, "GPU": 8.0, GPU_MEMORY: 80.0}, {"CPU": 8.0}]
+    asked = demands(plan, Site(home=nowhere, data=nowhere, tracking_uri=""), gpus_of(nodes))
+    assert {asked[run.key] for run in plan.missing if run.kind == "pretrain"} == {Demand(workers=8, cpus=12, gpu=1.0)}
+    assert choices(asked.values()) == "runs on 8 GPUs each: 8"
+    assert gpus_of([{"CPU": 2.0}]) == Gpus(0)
+    assert gpus_of([{"CPU": 4.0, "GPU": 8.0}]) == Gpus(8)
+    assert gpus_of([{"CPU": 64.0, "GPU": 4.0, GPU_MEMORY: 42.0}, *nodes]) == Gpus(12, 42.0, cores=12, a_node=4)
+
+
+def test_bfloat16_on_an_old_gpu_is_refused_before_the_sweep(planned: Callable[..., Plan]) -> None:
+    """Check that bfloat16 on an old GPU is refused in one sentence before the sweep, and float32 is accepted."""
+    gpus = gpus_of([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 64.0, "GPU": 8.0, NO_BFLOAT16: 8.0}])
+    site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
+    expected = r"a GPU does not support bfloat16, .*; set `precision: {value: float32}` .* \(under pretrain, linear\)"
+    with pytest.raises(ConfigError, match=expected):
+        demands(planned(expand("5b", "imagenet", seeds=1, cell="byol")), site, gpus)
+    assert demands(planned(expand("5b", "laptop", seeds=1, cell="byol")), site, gpus)
+
+
+def test_the_memory_of_the_plan_s_machine_is_the_default(planned: Callable[..., Plan]) -> None:
+    """Check that the GPU memory of the planned machine is assumed if no node reports its own GPU memory."""
+    plan = planned(expand("5b", "imagenet", seeds=1, cell="byol"))
+    plan = replace(plan, scale=replace(plan.scale, machine=machine_named("a100", "here")))
+    asked = demands(plan, Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri=""), Gpus(8))
+    assert max(one.workers for one in asked.values()) == 8
+
+
+def test_a_rehearsal_requests_the_resources_of_the_real_runs(planned: Callable[..., Plan]) -> None:
+    """Check that a rehearsal requests the GPUs of the real runs, so that it finds a lack of memory."""
+    whole, once = expand("5b", "imagenet"), expand("5b", "imagenet", seeds=1)
+    plan = planned(whole)
+    gpus = Gpus(64, 80.0, cores=12)
+    site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
+    short = rehearsed([once])
+    asked = Rehearsed(plan, stand_ins(short, [once])).demands(site, gpus)
+    real = demands(plan, site, gpus)
+    for quick, member in zip(short[0].members, once.members, strict=True):
+        assert [asked[key] for key in quick.keys] == [real[key] for key in member.keys]
+    finished = replace(plan, runs=tuple(replace(run, status="done") for run in plan.runs))
+    assert Rehearsed(finished, stand_ins(short, [once])).demands(site, gpus) == asked
+
+
+def test_runs_share_no_gpu_if_there_are_enough(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+    """Check that each run gets a whole GPU if there are enough GPUs."""
+    assert by_kind("laptop", "5b", gpus=1000) == {"pretrain": {WHOLE}, "linear": {WHOLE}}
+
+
+def test_the_gpu_share_can_be_set(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+    """Check that HARNESS_GPU_SHARE applies to every run on one worker, whatever its size."""
+    half = Demand(workers=1, cpus=4, gpu=0.5)
+    assert by_kind("imagenet", "5b", gpus=1000, place=here(gpu_share=0.5)) == {"pretrain": {half}, "linear": {half}}
+    assert by_kind("laptop", "5b", place=here(gpu_share=1.0)) == {"pretrain": {WHOLE}, "linear": {WHOLE}}
+
+
+@pytest.mark.parametrize("text", ["0", "1.5", "-0.5", "half", "nan", "0.001"])
+def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    """Check that HARNESS_GPU_SHARE must be a number from 0.01 to 1; unset, the share depends on the run's size."""
+    monkeypatch.delenv("HARNESS_GPU_SHARE", raising=False)
+    assert read_site().gpu_share is None
+    monkeypatch.setenv("HARNESS_GPU_SHARE", "0.5")
+    assert read_site().gpu_share == 0.5
+    monkeypatch.setenv("HARNESS_GPU_SHARE", text)
+    with pytest.raises(ConfigError, match=f"^HARNESS_GPU_SHARE={text}: must be a number from 0.01 to 1"):
+        read_site()
+
+
+def frozen(encoder: str) -> Planned:
+    """Return a planned logistic regression on an encoder's features of 224-pixel images."""
+    data = FrozenData(
+        dataset="food101",
+        train="train",
+        select="valid",
+        test="test",
+        image_size=224,
+        version=1,
+        split_id="",
+        store="original",
+        stand_in=False,
+    )
+    spec = Logistic(
+        kind="logistic",
+        evaluation="transfer",
+        evaluation_version=1,
+        subject="",
+        data=data,
+        strengths=Strengths(count=45, low=1e-6, high=1e5),
+    )
+    return Planned(encoder, spec, "missing", (), 0, Cost(Form("logistic", encoder, 224), 1e15, 1.0, 0))
+
+
+def test_evaluations_of_a_frozen_encoder_share_a_gpu(planned: Callable[..., Plan]) -> None:
+    """Check that evaluations of a frozen ResNet-50 share a GPU, while a ResNet-50 of width 4 needs a whole GPU."""
+    names = ("resnet18_x1", "resnet50_x1", "resnet50_x4", "resnet200_x2")
+    plan = replace(planned(expand("5b", "imagenet", seeds=1)), runs=tuple(frozen(name) for name in names))
+    assert demands(plan, here(), Gpus(2)) == {
+        "resnet18_x1": QUARTER,
+        "resnet50_x1": QUARTER,
+        "resnet50_x4": WHOLE,
+        "resnet200_x2": WHOLE,
+    }
+
+
+@pytest.mark.parametrize(("memory_gb", "share"), [(8, 1.0), (16, 0.5), (24, 0.25), (None, 0.25)])
+def test_runs_that_share_a_gpu_fit_into_it_together(
+    planned: Callable[..., Plan], memory_gb: float | None, share: float
+) -> None:
+    """Check that transfer evaluations on Pets, which need 5.4 GB each, only share a GPU with enough memory for all."""
+    plan = planned(expand("3", "imagenet", seeds=1))
+    plan = replace(plan, runs=tuple(run for run in plan.runs if run.kind == "logistic" and run.dataset == "pets"))
+    assert {one.gpu for one in demands(plan, here(), Gpus(1, memory_gb)).values()} == {share}
+
+
+def test_a_choice_that_trains_gets_the_share_of_a_training(planned: Callable[..., Plan]) -> None:
+    """Check that testing the best fine-tuned network needs a whole GPU only if the network is first trained again."""
+    plan = planned(expand("2a", "imagenet", seeds=1))
+    (first, *_) = [run for run in plan.runs if run.kind == "choice"]
+    again = replace(first, spec=replace(first.spec, retrain="train+valid"))
+    assert demands(plan, here(), Gpus(2))[first.key] == QUARTER
+    changed = replace(plan, runs=tuple(again if run is first else run for run in plan.runs))
+    assert demands(changed, here(), Gpus(2))[first.key] == WHOLE
+
+
+@pytest.mark.parametrize(
+    ("encoder", "size"), [("resnet18", 96), ("resnet18", 224), ("resnet50", 96), ("resnet50", 224)]
+)
+def test_small_updates_need_little_memory(encoder: str, size: int) -> None:
+    """Check that the largest updates of runs that share a GPU keep between 1 and 4 GB of activations.
+
+    Supervised training needs the most memory for a given number of operations, because every forward pass keeps its
+    activations. Of the papers' encoders, ResNet-50 keeps the most activations per operation.
+    """
+    with torch.device("meta"):
+        network = ResNet(encoder, 1, "batch")
+        images = torch.empty(2, 3, size, size)
+    kept: dict[int, Tensor] = {}
+    with torch.autograd.graph.saved_tensors_hooks(lambda one: kept.setdefault(id(one), one), lambda one: one):
+        network(images)
+    maps = {one.untyped_storage()._cdata: one for one in kept.values() if one.dim() == 4 and len(one) == len(images)}
+    image_bytes = sum(4 * one.numel() for one in maps.values()) / len(images)
+    forward = costs().encoders[f"{encoder}_x1"].multiply_adds[size]
+    images_of_update = SMALL_UPDATE_FLOPS / (3 * 2 * forward)
+    assert 1e9 < images_of_update * image_bytes < 4e9

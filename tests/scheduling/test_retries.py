@@ -1,0 +1,213 @@
+"""Check how errors of a run are distinguished from lost workers, how often both are retried, and what is recorded."""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import json
+import pickle
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from torch.distributed import DistBackendError
+
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.tracking.attempt import Attempt
+from harness.tracking.record import Record, Runs
+
+pytest.importorskip("ray.tune")
+from ray import cloudpickle
+from ray.exceptions import ActorDiedError, NodeDiedError, RayActorError, RayTaskError
+from ray.train.v2._internal.exceptions import WorkerHealthCheckFailedError
+
+from harness.scheduling import retries
+from harness.scheduling.retries import (
+    Attempts,
+    LostError,
+    Noting,
+    UnplacedError,
+    UnsuitableError,
+    is_loss,
+    loss_among,
+)
+
+GLOO = RuntimeError("[/pytorch/third_party/gloo/gloo/transport/tcp/pair.cc:547] Connection closed by peer [::1]:1")
+DEAD = WorkerHealthCheckFailedError("a worker is gone", ActorDiedError())
+OWN = ValueError("a batch of 3")
+Tiny = tuple[Pretrain, Linear]
+Write = Callable[..., Record]
+
+
+def raised(error: Exception) -> RayTaskError:
+    """Return an error as Ray passes it on from another process."""
+    return RayTaskError("train", "ray::train() (pid=1, ip=10.0.0.7)", error, pid=1, ip="10.0.0.7").as_instanceof_cause()
+
+
+@pytest.mark.parametrize("error", [ActorDiedError(), NodeDiedError("gone"), DEAD, GLOO, DistBackendError("NCCL")])
+def test_which_errors_are_losses(error: Exception) -> None:
+    """Check that errors about dead processes, nodes and connections count as a lost worker, even if wrapped by Ray."""
+    assert is_loss(error)
+    assert is_loss(raised(error))
+
+
+@pytest.mark.parametrize("error", [OWN, RuntimeError("CUDA out of memory"), MemoryError(), OSError(28, "no space")])
+def test_which_errors_are_the_run_s_own(error: Exception) -> None:
+    """Check that a run's own errors do not count as a lost worker, even if Ray has wrapped them."""
+    assert not is_loss(error)
+    assert not is_loss(raised(error))
+
+
+def test_a_broken_connection_may_follow_from_another_rank_s_error() -> None:
+    """Check that a broken connection counts as a lost worker only if no rank raised an error of its own."""
+    assert loss_among({0: GLOO, 1: OWN}) is None
+    assert loss_among({0: OWN}) is None
+    assert "Connection closed" in str(loss_among({0: GLOO}))
+    assert str(loss_among({0: GLOO, 1: DEAD})).startswith("rank 1: its process died: killed, crashed, or out of memory")
+
+
+def test_a_dead_rank_may_have_waited_for_another() -> None:
+    """Check that the error for a dead rank says that this rank may have waited too long for another rank."""
+    assert str(loss_among({0: DEAD})).endswith("or another rank did not answer in time")
+
+
+@pytest.fixture
+def begun(write: Write, tiny: Tiny, runs: Runs) -> str:
+    """Return the key of a run that has started."""
+    key = write(tiny[0], "running").key
+    assert runs.folder(key).is_dir()
+    return key
+
+
+def test_own_errors_and_losses_are_counted_separately(runs: Runs, begun: str) -> None:
+    """Check that after ten lost workers, a run can still fail three times by its own errors."""
+    tried = Attempts(runs)
+    for _ in range(retries.LOST_RETRIES):
+        tried.note(begun, ActorDiedError())
+    for _ in range(retries.OWN_RETRIES):
+        tried.note(begun, raised(OWN))
+    assert not tried.spent(begun)
+    tried.note(begun, raised(OWN))
+    assert tried.spent(begun)
+    assert "ValueError: a batch of 3 (attempt 13;" in tried.failure_reason(begun)
+
+
+def test_a_run_that_always_loses_its_worker_fails(runs: Runs, begun: str) -> None:
+    """Check that a run that loses its worker every time is recorded as failed, with the reason."""
+    tried = Attempts(runs)
+    for _ in range(retries.LOST_RETRIES + 1):
+        assert not tried.spent(begun)
+        tried.note(begun, ActorDiedError())
+    assert tried.spent(begun)
+    tried.give_up(begun)
+    record = runs.read(begun)
+    assert record is not None
+    assert record.state == "failed"
+    assert record.error is not None
+    assert record.error.startswith("its process died: killed, crashed, or out of memory (attempt 11;")
+    assert not (runs.folder(begun) / "lease.json").exists()
+
+
+def test_losses_are_counted_anew_after_progress(runs: Runs, begun: str) -> None:
+    """Check that the count of lost workers restarts after each new checkpoint, so that long runs survive preemption."""
+    tried, folder = Attempts(runs), runs.folder(begun) / "checkpoints"
+    folder.mkdir()
+    for step in range(3 * retries.LOST_RETRIES):
+        (folder / f"checkpoint-{step:09d}.pt").touch()
+        tried.note(begun, ActorDiedError())
+        assert not tried.spent(begun)
+    for _ in range(retries.LOST_RETRIES):
+        tried.note(begun, ActorDiedError())
+    assert tried.spent(begun)
+
+
+def test_an_attempt_without_a_free_slot_does_not_count(runs: Runs, begun: str) -> None:
+    """Check that waiting for CPUs and GPUs uses up no retries in the first hour, and is reported once."""
+    said: list[str] = []
+    minutes = itertools.count()
+    tried = Attempts(runs, say=said.append, clock=lambda: 30.0 * next(minutes))
+    for _ in range(3 * retries.LOST_RETRIES):
+        tried.note(begun, raised(UnplacedError("no room")))
+    assert not tried.spent(begun)
+    assert not (runs.base(begun) / "attempts.jsonl").exists()
+    assert [begun in line and "no room" in line for line in said] == [True]
+
+
+def test_a_run_without_a_free_slot_fails_in_the_end(runs: Runs, begun: str) -> None:
+    """Check that each hour of waiting for CPUs and GPUs counts as a lost worker, so that the waiting ends."""
+    hours = itertools.count()
+    tried = Attempts(runs, say=[].append, clock=lambda: retries.UNPLACED_SECONDS * next(hours))
+    for _ in range(retries.LOST_RETRIES + 1):
+        assert not tried.spent(begun)
+        tried.note(begun, raised(UnplacedError("no room")))
+    assert tried.spent(begun)
+    assert tried.failure_reason(begun).startswith("no room (attempt 11;")
+
+
+def test_each_attempt_is_recorded(runs: Runs, begun: str, hold: Callable[[str], Attempt]) -> None:
+    """Check that time, node, cause and error of each attempt are recorded, and that a later sweep adds to this list."""
+    attempt = hold(begun)
+    Attempts(runs).note(begun, raised(LostError("rank 1: its node died")))
+    attempt.release()
+    Attempts(runs).note(begun, raised(OWN))
+    lines = [json.loads(line) for line in (runs.base(begun) / "attempts.jsonl").read_text().splitlines()]
+    assert [(line["fault"], line["what"]) for line in lines] == [
+        ("node or worker", "rank 1: its node died"),
+        ("run", "ValueError: a batch of 3"),
+    ]
+    assert lines[1]["node"] == "10.0.0.7"
+    assert lines[0]["time_unix_s"] <= lines[1]["time_unix_s"]
+
+
+def test_the_record_s_error_takes_precedence_over_ray_s(runs: Runs, tiny: Tiny, write: Write) -> None:
+    """Check that the reported reason for a failure is the error in the run's record, not the error that Ray reports."""
+    key = write(tiny[0], "failed", error="DiskFullError: no space is left").key
+    tried = Attempts(runs)
+    tried.note(key, raised(OWN))
+    assert tried.failure_reason(key).startswith("DiskFullError: no space is left (attempt 1;")
+
+
+def test_a_storage_error_does_not_lose_an_attempt(runs: Runs, begun: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a storage error while an attempt is recorded neither ends the sweep nor loses the attempt."""
+    stale = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
+    tried = Attempts(runs)
+    with monkeypatch.context() as storage:
+        for look in ("read_bytes", "glob"):
+            storage.setattr(Path, look, stale)
+        tried.note(begun, raised(OWN))
+    assert stale.call_count == 2
+    assert tried.failure_reason(begun).startswith("ValueError: a batch of 3 (attempt 1;")
+
+
+@pytest.mark.parametrize("kept", [True, False])
+def test_errors_of_tune_s_trials_are_recorded(runs: Runs, begun: str, tmp_path: Path, kept: bool) -> None:
+    """Check that a trial's error is read from Ray Tune's pickled exception or, if there is none, from its text file."""
+    error, words = tmp_path / "error.pkl", tmp_path / "error.txt"
+    error.write_bytes(pickle.dumps(RayActorError()))
+    words.write_text("Failure # 1\nthe runtime environment could not be made\n")
+    trial: Any = SimpleNamespace(
+        config={"key": begun}, pickled_error_file=str(error) if kept else None, error_file=str(words)
+    )
+    tried = Attempts(runs)
+    Noting(tried, pytest.fail, pytest.fail).on_trial_error(0, [trial], trial)
+    what = "its process died" if kept else "the runtime environment could not be made"
+    assert tried.failure_reason(begun).startswith(what)
+    line = json.loads((runs.base(begun) / "attempts.jsonl").read_text())
+    assert line["fault"] == "node or worker"
+
+
+def test_an_unsuitable_node_is_refused(runs: Runs, begun: str, tmp_path: Path) -> None:
+    """Check that the sweep learns of such a node from the error alone, and that the run loses none of its retries."""
+    error, refused, said = tmp_path / "error.pkl", list[str](), list[str]()
+    error.write_bytes(cloudpickle.dumps(raised(UnsuitableError("node b has no folder /data", "b1"))))
+    trial: Any = SimpleNamespace(config={"key": begun}, pickled_error_file=str(error))
+    tried = Attempts(runs, say=said.append)
+    for _ in range(20):
+        Noting(tried, pytest.fail, refused.append).on_trial_error(0, [trial], trial)
+    assert set(refused) == {"b1"}
+    assert not tried.spent(begun)
+    assert ["node b has no folder /data" in line for line in said] == [True]

@@ -1,0 +1,184 @@
+"""Check a trial without Ray: its reserved resources, its device, and how errors of the ranks are interpreted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import torch
+
+pytest.importorskip("ray.tune")
+from ray.exceptions import ActorDiedError
+from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError, WorkerHealthCheckFailedError
+from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, WorkerGroupError
+
+from harness.execution.context import RunContext
+from harness.scheduling import trial
+from harness.scheduling.capacity import Demand
+from harness.scheduling.ray_cluster import refuse, versions
+from harness.scheduling.retries import LostError, UnplacedError, UnsuitableError
+from harness.scheduling.scheduler import ELSEWHERE, STOPPED, reserved
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.tracking.attempt import BusyError, TakenOverError
+from harness.tracking.record import Record, Runs
+from harness.training.loop import Stopped
+
+QUARTER = Demand(workers=1, cpus=2, gpu=0.25)
+CORES = Demand(workers=1, cpus=2, gpu=0.0)
+EIGHT = Demand(workers=8, cpus=4, gpu=1.0)
+
+
+def config(demand: Demand) -> dict[str, Any]:
+    """Return a trial's configuration as the scheduler suggests it."""
+    return {"key": "k", "demand": asdict(demand), "one_node": False, "companions": ["c"], "rung_update": None}
+
+
+def test_which_resources_a_trial_reserves() -> None:
+    """Check that a trial reserves the resources of a single worker; for several workers, Ray Train reserves them."""
+    assert reserved(config(QUARTER)).required_resources == {"CPU": 2, "GPU": 0.25}
+    assert reserved(config(CORES)).required_resources == {"CPU": 2}
+    assert set(reserved(config(EIGHT)).required_resources) == {"memory"}
+    assert reserved(config(QUARTER)) == reserved(config(QUARTER)), (
+        "Tune reuses a process only if the resources are equal"
+    )
+    assert reserved(config(QUARTER)) != reserved(config(CORES))
+
+
+@pytest.mark.parametrize(
+    ("demand", "cuda", "device"),
+    [(QUARTER, True, "cuda:0"), (QUARTER, False, "cpu"), (CORES, True, "cpu"), (CORES, False, "cpu")],
+)
+def test_a_trial_uses_the_device_of_its_demand(
+    monkeypatch: pytest.MonkeyPatch, demand: Demand, cuda: bool, device: str
+) -> None:
+    """Check that a trial uses the requested device and frees GPU memory afterwards, even if the run fails."""
+    places: list[RunContext] = []
+    emptied: list[int] = []
+    reported: list[dict[str, str]] = []
+
+    def execute(key: str, place: RunContext, companions: list[str]) -> SimpleNamespace:
+        assert (key, companions) == ("k", ["c"])
+        places.append(place)
+        if len(places) == 2:
+            raise BusyError("another process")
+        if len(places) == 3:
+            raise Stopped(7)
+        if len(places) == 4:
+            raise RuntimeError("it failed")
+        return SimpleNamespace(state="done")
+
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: cuda)
+    monkeypatch.setattr(torch.cuda, "empty_cache", lambda: emptied.append(len(places)))
+    monkeypatch.setattr(trial, "execute", execute)
+    monkeypatch.setattr(trial.tune, "report", reported.append)
+    place = RunContext(runs="r", data="d", commit="c")
+    for _ in range(3):
+        trial.trial(config(demand), place, "scratch")
+    with pytest.raises(RuntimeError, match="it failed"):
+        trial.trial(config(demand), place, "scratch")
+    assert [one["state"] for one in reported] == ["done", ELSEWHERE, STOPPED]
+    assert {(one.device, one.threads, one.gpu_share) for one in places} == {(device, demand.cpus, demand.gpu)}
+    assert emptied == ([1, 2, 3, 4] if device == "cuda:0" else [])
+
+
+class Trainer:
+    """A replacement for Ray Train's trainer, which stores its arguments and ends as the test requires."""
+
+    asked: dict[str, Any]
+    ends: BaseException | None = None
+
+    def __init__(self, body: object, **asked: Any) -> None:
+        Trainer.asked = asked
+
+    def fit(self) -> SimpleNamespace:
+        if Trainer.ends is not None:
+            raise Trainer.ends
+        return SimpleNamespace(return_value="done")
+
+
+@pytest.fixture
+def reported(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, str]]:
+    """Replace Ray Train's trainer by `Trainer`; return a list that collects all reports to Ray Tune."""
+    told: list[dict[str, str]] = []
+    monkeypatch.setattr(Trainer, "ends", None)
+    monkeypatch.setattr(trial.ray.train.torch, "TorchTrainer", Trainer)
+    monkeypatch.setattr(trial.tune, "get_context", lambda: SimpleNamespace(get_trial_id=lambda: "id"))
+    monkeypatch.setattr(trial.tune, "report", told.append)
+    return told
+
+
+@pytest.mark.parametrize(("one_node", "strategy"), [(True, "STRICT_PACK"), (False, "PACK")])
+def test_workers_are_packed_on_one_node_if_possible(
+    reported: list[dict[str, str]], one_node: bool, strategy: str
+) -> None:
+    """Check that all workers are placed on one node if they fit there, and that Ray Train does not retry."""
+    trial.trial(config(EIGHT) | {"one_node": one_node}, RunContext(runs="r", data="d", commit="c"), "/scratch")
+    assert reported == [{"state": "done"}]
+    scaling, run = Trainer.asked["scaling_config"], Trainer.asked["run_config"]
+    assert (scaling.placement_strategy, scaling.num_workers) == (strategy, 8)
+    assert (run.failure_config.max_failures, run.failure_config.controller_failure_limit) == (0, 0)
+
+
+GLOO = RuntimeError("[gloo/transport/tcp/pair.cc:547] Connection closed by peer")
+DEAD = WorkerHealthCheckFailedError("gone", ActorDiedError())
+
+
+@pytest.mark.parametrize(
+    ("ends", "comes_to"),
+    [
+        (WorkerGroupError("", {0: Stopped(7), 1: GLOO}), STOPPED),
+        (WorkerGroupError("", {0: TakenOverError("taken"), 1: GLOO}), ELSEWHERE),
+        (WorkerGroupError("", {0: GLOO, 1: DEAD}), LostError),
+        (ControllerError(WorkerGroupStartupTimeoutError(8)), UnplacedError),
+        (WorkerGroupError("", {0: GLOO, 1: ValueError("a batch of 3")}), TrainingFailedError),
+    ],
+)
+def test_how_errors_of_ranks_are_interpreted(
+    reported: list[dict[str, str]],
+    runs: Runs,
+    tiny: tuple[Pretrain, Linear],
+    write: Callable[..., Record],
+    monkeypatch: pytest.MonkeyPatch,
+    ends: TrainingFailedError,
+    comes_to: Any,
+) -> None:
+    """Check how the errors of the ranks are interpreted: a stop, a lost lease, a lost worker or the run's own error."""
+    key = write(tiny[0], "running").key
+    monkeypatch.setattr(Trainer, "ends", ends)
+    asked, place = config(EIGHT) | {"key": key}, RunContext(runs=str(runs.path), data="d", commit="c")
+    if isinstance(comes_to, str):
+        trial.trial(asked, place, "/scratch")
+        assert reported == [{"state": comes_to}]
+    else:
+        with pytest.raises(comes_to):
+            trial.trial(asked, place, "/scratch")
+    record = runs.read(key)
+    assert record is not None
+    own = comes_to is TrainingFailedError
+    assert (record.state, record.error) == (("failed", "ValueError: a batch of 3") if own else ("running", None))
+
+
+def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Check that no run starts on a node that will be shut down, has other versions, or lacks the shared folders."""
+    monkeypatch.setattr(trial, "own_node", lambda: "a1")
+    monkeypatch.setattr(trial, "execute", lambda *_: pytest.fail("the run started"))
+    place = RunContext(runs="r", data=".", commit="c", stop=str(tmp_path / "stop"), versions=versions())
+    unsuitable = {
+        r"has torch .* instead of 0\.0\.1; install the same": replace(place, versions={"torch": "0.0.1"}),
+        "has no folder /no/data; mount": replace(place, data="/no/data"),
+        "has no folder /no/home; mount": replace(place, stop="/no/home/stop"),
+    }
+    for problem, there in unsuitable.items():
+        with pytest.raises(UnsuitableError, match=problem) as caught:
+            trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), there, "scratch")
+        assert caught.value.node == "a1"
+    refuse(place.stop, "a1")
+    assert reserved(config(CORES), place.stop) != reserved(config(CORES)), "Ray must be told to avoid the node"
+    (tmp_path / "stop-a1").touch()
+    with pytest.raises(UnplacedError, match="will soon be shut down"):
+        trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), place, "scratch")

@@ -1,0 +1,22 @@
+"""Check which candidates the declared tables compare."""
+
+from __future__ import annotations
+
+from harness.config.declarations import table_ids
+from harness.config.expand import expand
+from harness.specs.choice import Choice
+
+
+def test_shared_candidates_are_always_compared_with_the_same_others() -> None:
+    """Check that two choices that share candidates choose the same network.
+
+    After a choice, the networks that were not chosen are deleted, so no other choice may need them.
+    """
+    compared: dict[str, set[tuple[str, ...]]] = {}
+    for table in table_ids():
+        for member in expand(table, "laptop", seeds=1).members:
+            if isinstance(member.evaluation, Choice):
+                for key in member.evaluation.candidates:
+                    compared.setdefault(key, set()).add(member.evaluation.candidates)
+    assert compared
+    assert all(len(candidates) == 1 for candidates in compared.values())

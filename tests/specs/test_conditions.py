@@ -1,0 +1,71 @@
+"""Test which runs have the same condition, that is, process every image in the same way."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import combinations
+
+import numpy as np
+import pytest
+import torch
+
+from harness.config.expand import expand
+from harness.data.augmentation.augment import blur_taps, by_torch, crop
+from harness.data.augmentation.random_params import draw
+from harness.data.readers.digits import digits
+from harness.specs.pretraining import SMALLEST_BLURRED, Pretrain
+
+IMAGES = 64
+
+
+def of_table_17(dataset: str, image_size: int) -> dict[str, Pretrain]:
+    """Return the BYOL runs of Table 17 by cell, with the given dataset and image size."""
+    found = {}
+    for member in expand("17", "laptop", 1).members:
+        if member.cell.startswith("byol"):
+            assert isinstance(member.subject, Pretrain)
+            data = replace(member.subject.data, dataset=dataset, image_size=image_size)
+            found[member.cell] = replace(member.subject, data=data)
+    return found
+
+
+def views_of(spec: Pretrain, pixels: torch.Tensor) -> torch.Tensor:
+    """Return both augmented views of each image, as a run sees them in its first epoch."""
+    size, index, (height, width) = spec.data.image_size, np.arange(len(pixels)), pixels.shape[1:3]
+    made = []
+    for number, view in enumerate((spec.data.views.first, spec.data.views.second)):
+        draws = draw(view, seed=0, epoch=index * 0, index=index, view_number=number, height=height, width=width)
+        made.append(by_torch(crop(pixels, draws, size), draws, (0.0,) * 3, (1.0,) * 3, torch.float64))
+    return torch.stack(made)
+
+
+@pytest.mark.parametrize(
+    ("dataset", "size", "conditions"), [("digits", 16, 5), ("digits", 32, 10), ("cifar10", 16, 7), ("cifar10", 32, 12)]
+)
+def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, conditions: int) -> None:
+    """Check that `condition` is equal for two rows of Table 17 if and only if their augmented images are equal."""
+    if dataset == "digits":
+        source = digits()
+        pixels = torch.from_numpy(np.stack([source.image(number) for number in range(IMAGES)]))
+    else:
+        pixels = torch.randint(0, 256, (IMAGES, 24, 24, 3), generator=torch.Generator().manual_seed(0)).byte()
+    specs = of_table_17(dataset, size)
+    views = {cell: views_of(spec, pixels) for cell, spec in specs.items()}
+    for one, other in combinations(specs, 2):
+        furthest = float((views[one] - views[other]).abs().max())
+        same = specs[one].condition() == specs[other].condition()
+        assert same == (furthest < 1e-3), f"{one} and {other} are {furthest} apart"
+    assert len({spec.condition() for spec in specs.values()}) == conditions
+
+
+def test_the_smallest_size_that_is_blurred() -> None:
+    """Check the smallest size of images that are blurred: the first size at which the kernel exceeds one pixel."""
+    assert [size for size in range(1, 300) if blur_taps(size) > 1] == list(range(SMALLEST_BLURRED, 300))
+
+
+def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:
+    """Check that `condition` is equal for evaluations of different encoders that process images in the same way."""
+    for table, cells in (("17", ("byol_baseline", "byol_remove_blur")), ("7", ("r50x1_plain", "r50x1_aug"))):
+        first, second = (next(m for m in expand(table, "laptop", 1).members if m.cell == cell) for cell in cells)
+        assert first.evaluation_key != second.evaluation_key
+        assert (first.condition == second.condition) == (table == "17")

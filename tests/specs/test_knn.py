@@ -1,0 +1,55 @@
+"""Check that a table can name the nearest-neighbour evaluation: its settings, its cost, its memory and its record."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness.config.expand import expand
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.planning.cost_model import Scale, cost, gpu_bytes
+from harness.planning.machines import machine_named
+from harness.specs.knn import Knn
+from harness.specs.pretraining import Pretrain
+from harness.tracking.record import Runs, write_spec
+
+TABLE = """
+table: neighbours
+question: How much does an encoder know without a trained classifier?
+recipe: byol_r50_300ep
+seeds: [0]
+evaluate: knn_imagenet
+cells:
+  - {id: byol, set: {}}
+  - {id: random, untrained: true}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _table(own_checkout: Path) -> None:
+    (own_checkout / "experiments" / "tables" / "tableneighbours.yaml").write_text(TABLE)
+
+
+def test_the_cost_at_the_papers_scale() -> None:
+    """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
+    (member,) = expand("neighbours", "imagenet", cell="byol").members
+    assert isinstance(member.subject, Pretrain)
+    scale = Scale(machine_named("a100", "here"))
+    pretraining, evaluation = (cost(spec, member.specs, scale) for spec in (member.subject, member.evaluation))
+    assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
+    bank = 1_271_158 * 2048 * 2  # the features of the training images, in bfloat16
+    assert bank < gpu_bytes(member.evaluation, member.specs, 1) < 16e9
+
+
+def test_the_record_of_an_untrained_encoder(runs: Runs, data: Path) -> None:
+    """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
+    (member,) = expand("neighbours", "laptop", cell="random").members
+    assert isinstance(member.evaluation, Knn)
+    write_spec(runs, member.subject)
+    key = write_spec(runs, member.evaluation)
+    record = execute(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    assert (record.state, record.kind, key) == ("done", "knn", member.evaluation_key)
+    assert 50 < record.results["knn_imagenet.top1"] < record.results["knn_imagenet.top5"] <= 100
+    assert record.selection["candidates"] == ["neighbours=20", "neighbours=200"]

@@ -1,0 +1,223 @@
+"""Test which settings change a run key and which do not, and that the recorded keys of all tables are unchanged."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import expand
+from harness.core.from_dict import structure
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Objective, Pretrain
+from harness.specs.run_key import canonical_json, plain, run_key
+from tests.support import GOLDEN_FOLDER
+
+GOLDEN = GOLDEN_FOLDER / "keys"
+
+
+def _byol() -> Pretrain:
+    subject = expand("5b", "imagenet", 1, "byol").members[0].subject
+    assert isinstance(subject, Pretrain)
+    return subject
+
+
+BYOL = _byol()
+
+
+def _objective(**changes: Any) -> str:
+    return run_key(replace(BYOL, objective=replace(BYOL.objective, **changes)))
+
+
+def _keys(table: str, profile: str) -> dict[str, dict[str, dict[str, str]]]:
+    """Return the keys of a table's runs, by cell and seed."""
+    keys: dict[str, dict[str, dict[str, str]]] = {}
+    for member in expand(table, profile).members:
+        both = {"subject": member.subject_key, "evaluation": member.evaluation_key}
+        keys.setdefault(member.cell, {})[f"seed {member.seed}"] = both
+    return keys
+
+
+def _text(keys: dict[str, dict[str, dict[str, dict[str, str]]]]) -> str:
+    """Return JSON with one line for each cell, so that diffs are readable."""
+    profiles = []
+    for profile, cells in keys.items():
+        lines = ",\n".join(f"  {json.dumps(cell)}: {json.dumps(seeds)}" for cell, seeds in cells.items())
+        profiles.append(f" {json.dumps(profile)}: {{\n{lines}\n }}")
+    return "{\n" + ",\n".join(profiles) + "\n}\n"
+
+
+@pytest.mark.parametrize("table", table_ids())
+def test_recorded_keys_never_change(table: str) -> None:
+    """Check that run keys equal the recorded keys, since a run with a new key would have to be trained again.
+
+    After an intended change of a recipe, a profile or a version, write the recorded keys again and review the diff:
+    HARNESS_WRITE_GOLDEN=1 python -m pytest tests/specs/test_run_key.py
+    """
+    path = GOLDEN / f"table{table}.json"
+    now = {profile: _keys(table, profile) for profile in profile_names()}
+    if os.environ.get("HARNESS_WRITE_GOLDEN"):
+        path.write_text(_text(now), encoding="utf-8")
+    assert now == json.loads(path.read_text(encoding="utf-8")), "keys have changed; see the docstring of this test"
+
+
+def test_the_key_is_a_sha256_hash() -> None:
+    """Check that a run key is the start of the SHA-256 hash of the run's settings as sorted, compact JSON."""
+    import hashlib  # noqa: PLC0415
+
+    text = json.dumps(json.loads(canonical_json(BYOL)), sort_keys=True, separators=(",", ":"))
+    assert run_key(BYOL) == hashlib.sha256(text.encode("ascii")).hexdigest()[:16]
+
+
+def test_tau_of_1_equals_a_constant_target() -> None:
+    """Check that tau = 1 gives the same run as a target network that stays at its initial weights."""
+    assert _objective(tau_base=1.0) == _objective(target="constant") == _objective(target="constant", tau_base=None)
+
+
+@pytest.mark.parametrize("target", ["constant", "stop_gradient", "online"])
+def test_tau_has_no_effect_without_a_moving_average(target: str) -> None:
+    """Check that tau does not affect the run key if the target network is not a moving average."""
+    assert _objective(target=target, tau_base=0.5) == _objective(target=target, tau_base=None)
+    assert _objective(target=target) != _objective()
+
+
+def test_other_settings_without_effect() -> None:
+    """Check that temperature without negatives, and predictor size without a predictor, do not affect run keys."""
+    assert _objective(temperature=0.1) == _objective(temperature=None)
+    assert _objective(beta=1.0, temperature=0.1) != _objective(beta=1.0, temperature=0.2)
+    bare = replace(BYOL, objective=replace(BYOL.objective, predictor=False))
+    other = replace(bare, model=replace(bare.model, predictor=(8, 256)))
+    assert run_key(bare) == run_key(other) == run_key(replace(bare, model=replace(bare.model, predictor=None)))
+    assert run_key(bare) != run_key(BYOL)
+
+
+def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
+    """Check that crop and flip of `data.view` do not affect run keys: a linear evaluation has its own crop and flip.
+
+    If `data.view` adds no other augmentation, the run key is the same as without `data.view`.
+    """
+    plain_one, changed = (
+        expand("7", "imagenet", 1, cell).members[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
+    )
+    assert isinstance(plain_one, Linear)
+    assert isinstance(changed, Linear)
+    view = changed.data.view
+    assert view is not None
+
+    def key(**other: Any) -> str:
+        return run_key(replace(changed, data=replace(changed.data, view=replace(view, **other))))
+
+    assert key(flip=0.1, crop_area=(0.2, 0.9)) == run_key(changed) != key(hue=0.2)
+    off = {"jitter": 0.0, "grayscale": 0.0, "blur": 0.0, "solarize": 0.0}
+    assert key(**off) == run_key(plain_one) == expand("1a", "imagenet", 1).members[0].evaluation_key
+
+
+def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int, ...]]:
+    if isinstance(raw, dict):
+        return [leaf for name, value in raw.items() for leaf in _leaves(value, (*path, name))]
+    if isinstance(raw, list):
+        return [leaf for index, value in enumerate(raw) for leaf in _leaves(value, (*path, index))]
+    return [path]
+
+
+@pytest.mark.parametrize("cell", ["byol", "pred_ema_beta1"])
+def test_every_field_affects_the_key(cell: str) -> None:
+    """Check that every setting affects the run key: otherwise two different runs would count as one."""
+    spec = expand("5b", "imagenet", 1, cell).members[0].subject
+    raw = plain(spec)
+    seen = {run_key(spec)}
+    for *parents, last in (leaf for leaf in _leaves(raw) if leaf[-1] not in ("kind", "name", "norm", "temperature")):
+        changed = json.loads(json.dumps(raw))
+        inner = changed
+        for name in parents:
+            inner = inner[name]
+        old = inner[last]
+        others = {"split": "train", "target": "online", "precision": "tf32"}
+        new: Any = others.get(str(last), f"{old}x") if isinstance(old, str) else not old
+        inner[last] = new if isinstance(old, bool | str) else old + 1
+        key = run_key(structure(Pretrain, changed))
+        assert key not in seen, f"{[*parents, last]} does not change the key"
+        seen.add(key)
+
+
+@given(st.randoms())
+def test_the_order_of_keys_has_no_effect(random: Any) -> None:
+    """Check that the run key does not depend on the order of the settings in a JSON file."""
+
+    def shuffled(value: Any) -> Any:
+        if isinstance(value, dict):
+            items = [(name, shuffled(item)) for name, item in value.items()]
+            random.shuffle(items)
+            return dict(items)
+        return value
+
+    assert run_key(structure(Pretrain, shuffled(plain(BYOL)))) == run_key(BYOL)
+
+
+def test_the_canonical_form_does_not_change_again() -> None:
+    """Check that converting a spec to its canonical form a second time does not change it."""
+    for member in expand("5b", "laptop").members:
+        assert member.subject.canonical() == member.subject
+        assert run_key(member.subject) == member.subject_key
+
+
+def test_negative_zero_equals_zero() -> None:
+    """Check that the values -0.0 and 0.0 of a setting give the same run key."""
+    decay = replace(BYOL, optimizer=replace(BYOL.optimizer, weight_decay=0.0))
+    assert run_key(decay) == run_key(replace(decay, optimizer=replace(BYOL.optimizer, weight_decay=-0.0)))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Older:
+    epochs: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Newer:
+    epochs: int
+    trick: bool = field(default=False, metadata={"neutral": False})
+
+
+def test_a_new_field_at_its_neutral_value_has_no_effect() -> None:
+    """Check that a new setting changes no existing run key as long as the setting has its neutral value."""
+    assert plain(Newer(epochs=3)) == plain(Older(epochs=3)) == {"epochs": 3}
+    assert plain(Newer(epochs=3, trick=True)) == {"epochs": 3, "trick": True}
+    for value in (Newer(epochs=3), Newer(epochs=3, trick=True)):
+        assert structure(Newer, plain(value)) == value
+
+
+@pytest.mark.parametrize("value", [float("nan"), float("inf"), float("-inf")])
+def test_nan_and_infinity_are_refused(value: float) -> None:
+    """Check that settings of NaN and infinity are refused, since JSON has no standard form for them."""
+    with pytest.raises(ValueError, match="has no canonical form"):
+        run_key(replace(BYOL, optimizer=replace(BYOL.optimizer, base_lr=value)))
+
+
+@pytest.mark.parametrize("value", [{1, 2}, [1, 2], Path("x"), b"x", {1: 2}, Objective])
+def test_other_types_are_refused(value: Any) -> None:
+    """Check that settings of unsupported types are refused, since their text may change with a library's version."""
+    with pytest.raises(TypeError, match="canonical form"):
+        plain({"value": value})
+
+
+def test_the_profile_affects_the_key(edit: Callable[[str, str, str], None]) -> None:
+    """Check that a change to a profile gives its trainings new run keys, different from those at the paper's scale."""
+    before = _keys("5b", "laptop")
+    edit("profiles/laptop.yaml", "{300: 40,", "{300: 41,")
+    after = _keys("5b", "laptop")
+    assert all(
+        before[cell][seed] != after[cell][seed] for cell in before if cell != "untrained" for seed in after[cell]
+    )
+    assert before["untrained"] == after["untrained"], (
+        "an untrained encoder does not depend on the length of the training"
+    )
+    imagenet = {runs["subject"] for seeds in _keys("5b", "imagenet").values() for runs in seeds.values()}
+    assert not imagenet & {runs["subject"] for seeds in after.values() for runs in seeds.values()}

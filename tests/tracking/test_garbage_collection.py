@@ -1,0 +1,299 @@
+"""Check how `harness retire` removes runs from the tables, and which files `harness gc` may delete."""
+
+from __future__ import annotations
+
+import errno
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.core.errors import ConfigError
+from harness.core.file_io import process_space
+from harness.execution.context import RunContext
+from harness.execution.run import execute
+from harness.planning.plan import status
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Imported, Pretrain
+from harness.specs.run_key import run_key
+from harness.tracking import lease
+from harness.tracking.attempt import Attempt
+from harness.tracking.garbage_collection import delete_features, retire, rubbish, unnamed
+from harness.tracking.lease import Heartbeat, write_lease
+from harness.tracking.record import FEATURES, NETWORK, Record, Runs, write_spec
+from harness.tracking.store import MemoryStore
+from harness.tracking.sync import sync
+
+Tiny = tuple[Pretrain, Linear]
+
+
+def test_retiring_an_encoder_retires_its_evaluations(
+    runs: Runs, two_cells: Expansion, write: Callable[..., Record]
+) -> None:
+    """Check that retiring an encoder retires its evaluations too, but no other runs."""
+    for member in two_cells.members[:2]:
+        write(member.subject, "done")
+        write(member.evaluation, "done")
+    mine, other = two_cells.members[:2]
+    retired = retire(runs, mine.subject_key, "wrong data")
+    assert {record.key for record in retired} == {mine.subject_key, mine.evaluation_key}
+    for member, expected in ((mine, "missing"), (other, "done")):
+        assert status(runs, member.subject_key, member.subject) == expected
+        assert status(runs, member.evaluation_key, member.evaluation) == expected
+    record = runs.read(mine.subject_key)
+    assert record is not None
+    assert record.error == "wrong data"
+
+
+def test_retiring_in_a_read_only_home(
+    runs: Runs, tiny: Tiny, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that retiring a run in a read-only HARNESS_HOME gives a one-sentence error instead of a traceback."""
+    key = write(tiny[0], "done").key
+    monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(errno.EROFS, "Read-only file system")))
+    with pytest.raises(ConfigError, match=r"cannot be written \(Read-only file system\); run this command as a user"):
+        retire(runs, key, "wrong data")
+
+
+def test_retiring_a_candidate_retires_the_choice(runs: Runs, write: Callable[..., Record]) -> None:
+    """Check that retiring a fine-tuning also retires the run that selects the best, but not the other fine-tunings."""
+    member = expand("8", "laptop", seeds=1, cell="byol").members[0]
+    for spec in member.specs.values():
+        write(spec, "done")
+    first, second = (run_key(candidate) for candidate in member.candidates)
+    assert {record.key for record in retire(runs, first, "wrong")} == {first, member.evaluation_key}
+    assert status(runs, second, member.candidates[1]) == "done"
+    assert {record.key for record in retire(runs, member.subject_key, "wrong")} == set(member.keys)
+
+
+def test_unreadable_runs_of_other_users_are_left_alone(
+    runs: Runs, tmp_path: Path, write: Callable[..., Record], two_cells: Expansion, forbid: Callable[[Path], None]
+) -> None:
+    """Check that files that only another user may read are not offered for deletion, and cause no error."""
+    theirs, mine = (write(member.subject, "done").key for member in two_cells.members[:2])
+    sweep = tmp_path / "ray" / "sweep-theirs"
+    for folder in (sweep, *(runs.folder(key) / "checkpoints" for key in (theirs, mine))):
+        folder.mkdir(parents=True)
+    forbid(runs.folder(theirs))
+    forbid(sweep)
+    assert [one.path for one in rubbish(runs, tmp_path / "ray", {theirs, mine})] == [runs.folder(mine) / "checkpoints"]
+    assert list(unnamed(runs, tmp_path / "ray", ())) == [], "a sweep that cannot be read may still be running"
+
+
+def test_networks_of_candidates_are_deleted_after_the_choice(
+    runs: Runs, write: Callable[..., Record], tmp_path: Path
+) -> None:
+    """Check that fine-tuned networks are deleted once the best one has been selected, while their records stay."""
+    member = expand("8", "laptop", seeds=1, cell="byol").members[0]
+    for spec in member.specs.values():
+        write(spec, "done")
+    networks = [runs.folder(run_key(candidate)) / NETWORK for candidate in member.candidates]
+    for path in networks:
+        path.write_bytes(b"0" * 1000)
+    awaited = list(rubbish(runs, tmp_path / "ray", member.keys, set(member.keys)))
+    assert awaited == []
+    made = list(rubbish(runs, tmp_path / "ray", member.keys))
+    assert [(one.path, one.bytes, one.why) for one in made] == [
+        (path, 1000, "the choice is made") for path in sorted(networks)
+    ]
+    for one in made:
+        one.remove()
+    assert all(runs.read(key) is not None for key in member.keys)
+    assert not any(path.exists() for path in networks)
+
+
+def test_features_are_deleted_after_the_last_evaluation(
+    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+) -> None:
+    """Check that cached features are deleted once no evaluation needs them, while the encoder stays."""
+    imported = Imported(kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0" * 64)
+    keys = [write(tiny[0], "done").key, write(imported, "done").key]
+    folders = [runs.folder(key) / FEATURES for key in keys]
+    for folder in folders:
+        folder.mkdir()
+        (folder / "digits-train-0123456789abcdef.safetensors").write_bytes(b"0" * 1000)
+        (folder.parent / "encoder.safetensors").write_bytes(b"0")
+    assert list(rubbish(runs, tmp_path / "ray", {keys[0]}, set(keys))) == []
+    found = list(rubbish(runs, tmp_path / "ray", {keys[0]}))
+    assert [(one.path, one.bytes, one.why) for one in found] == [
+        (folder, 1000, "no evaluation needs them any more") for folder in sorted(folders)
+    ]
+    for one in found:
+        one.remove()
+    assert all((folder.parent / "encoder.safetensors").exists() for folder in folders)
+    assert list(rubbish(runs, tmp_path / "ray", {keys[0]})) == []
+
+
+def test_a_sweep_deletes_features_only_if_no_other_sweep_is_running(runs: Runs, tmp_path: Path) -> None:
+    """Check that a sweep deletes cached features, but neither while another sweep is running, nor if storage fails."""
+    own, other = tmp_path / "ray" / "sweep-1", tmp_path / "ray" / "sweep-2"
+    features = runs.folder("encoder") / FEATURES
+    for folder in (own, other, features):
+        folder.mkdir(parents=True)
+    write_lease(own)
+    write_lease(other)
+    delete_features(runs, own, "encoder")
+    assert features.exists(), "the other sweep may need the features"
+    (other / "lease.json").unlink()
+    delete_features(runs, own, "encoder")
+    assert not features.exists()
+    features.write_text("")  # a file cannot be deleted like a folder
+    delete_features(runs, own, "encoder")
+
+
+def test_a_run_that_no_table_needs_is_listed_with_its_features(
+    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+) -> None:
+    """Check that a run that no table needs is offered for deletion once, and that its size includes cached features."""
+    folder = runs.folder(write(tiny[0], "done").key)
+    (folder / FEATURES).mkdir()
+    (folder / FEATURES / "file").write_bytes(b"0" * 1000)
+    assert list(rubbish(runs, tmp_path / "ray", set())) == [], "another checkout may need this run"
+    (found,) = unnamed(runs, tmp_path / "ray", set())
+    assert found.path == folder
+    assert found.bytes > 1000
+
+
+def test_a_retired_run_starts_from_scratch(runs: Runs, place: RunContext, tiny: Tiny) -> None:
+    """Check that a retired run starts from scratch, with its old files kept and its old metrics replaced."""
+    store = MemoryStore()
+    key = write_spec(runs, tiny[0])
+    first = execute(key, place)
+    (runs.folder(key) / FEATURES).mkdir()
+    sync(runs, store, [key])
+    retire(runs, key, "try again")
+    sync(runs, store, [key])
+    assert store.runs[key].state == "retired"
+    again = execute(key, place)
+    assert again.started_unix_s > first.started_unix_s
+    assert again.results == first.results
+    aside = runs.base(key) / "attempt-1"
+    assert {"record.json", "spool.jsonl", "encoder.safetensors", FEATURES} <= {path.name for path in aside.iterdir()}
+    assert not (runs.folder(key) / FEATURES).exists(), "the cached features of the retired encoder must be gone"
+    sync(runs, store, [key])
+    assert store.runs[key].state == "done"
+    assert len(store.points[key]) == len({(step, name) for _, step, name in store.points[key]}), (
+        "the old and the new metrics are mixed"
+    )
+
+
+def test_runs_that_cannot_be_retired(
+    runs: Runs,
+    tiny: Tiny,
+    write: Callable[..., Record],
+    hold: Callable[[str], Attempt],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Check that a run cannot be retired while it is running, or if its key is unknown."""
+    with pytest.raises(ConfigError, match="there is no run nonsense"):
+        retire(runs, "nonsense", "why not")
+    record = write(tiny[0], "running")
+    monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
+    hold(record.key)
+    with pytest.raises(ConfigError, match="is running"):
+        retire(runs, record.key, "why not")
+
+
+def test_which_files_are_deleted(runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path) -> None:
+    """Check that only retired attempts, old checkpoints, partial files and Ray's temporary files are deleted."""
+    needed = write(tiny[0], "done")
+    with subprocess.Popen([sys.executable, "-c", ""]) as ended:
+        pass
+    half = f".encoder.{process_space()}.{ended.pid}"
+    going = {
+        runs.folder(needed.key) / half: "half-written by a process that was killed",
+        runs.folder(needed.key) / "retired-1": "retired",
+        runs.folder(needed.key) / "checkpoints": "the run is done",
+        tmp_path / "ray" / "sweep-1": "left by a sweep that was killed",
+    }
+    for folder in going:
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "bulk").write_bytes(b"0" * 1000)
+    found = {one.path: one for one in rubbish(runs, tmp_path / "ray", {needed.key})}
+    assert {path: one.why for path, one in found.items()} == going
+    assert found[tmp_path / "ray" / "sweep-1"].bytes == 1000
+    for one in found.values():
+        one.remove()
+    assert not any(folder.exists() for folder in going)
+    assert runs.read(needed.key) == needed
+    assert list(rubbish(runs, tmp_path / "ray", {needed.key})) == []
+
+
+def test_runs_that_no_table_needs_are_listed_separately(
+    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+) -> None:
+    """Check that `harness gc` lists runs separately if only another checkout may need them."""
+    named, other = write(tiny[0], "done"), write(tiny[1], "done")
+    (runs.folder(other.key) / "checkpoints").mkdir()
+    assert list(rubbish(runs, tmp_path / "ray", {named.key})) == []
+    (found,) = unnamed(runs, tmp_path / "ray", {named.key})
+    assert found.path == runs.folder(other.key)
+    assert found.why == f"linear, done, of commit {other.commit[:7]}; no table of this checkout names it"
+    runs.write(replace(other, state="retired"))
+    assert list(unnamed(runs, tmp_path / "ray", {named.key})) == []
+    assert [one.path for one in rubbish(runs, tmp_path / "ray", {named.key})] == [found.path], (
+        "a retired run must be deletable"
+    )
+
+
+def test_runs_retired_after_they_finished_are_kept(
+    runs: Runs, tiny: Tiny, tmp_path: Path, hold: Callable[[str], Attempt]
+) -> None:
+    """Check that without `--runs`, `harness gc` keeps finished runs that were retired: they may have taken days."""
+    attempt = hold(run_key(tiny[0]))
+    finished = replace(attempt.record, state="done", results={"pretrain.loss": 1.0})
+    attempt.end(finished)
+    attempt.release()
+    retire(runs, finished.key, "the code has changed since")
+    ray, folder = tmp_path / "ray", runs.base(finished.key)
+    assert list(rubbish(runs, ray, set())) == []
+    assert [one.path for one in unnamed(runs, ray, set())] == [folder]
+    again = hold(finished.key)
+    again.end(finished)
+    again.release()
+    for named, whole in (({finished.key}, folder / "attempt-1"), (set[str](), folder)):
+        assert list(rubbish(runs, ray, named)) == []
+        assert [one.path for one in unnamed(runs, ray, named)] == [whole]
+
+
+def test_a_run_with_a_damaged_record_is_kept(
+    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+) -> None:
+    """Check that a run with a damaged record is never deleted automatically."""
+    folder = runs.folder(write(tiny[0], "done").key)
+    (folder / "record.json").write_bytes(b"\x7b\xff")
+    (folder / "checkpoints").mkdir()
+    for named in ({folder.name}, set[str]()):
+        assert [*rubbish(runs, tmp_path / "ray", named), *unnamed(runs, tmp_path / "ray", named)] == []
+
+
+def test_files_that_are_in_use_are_kept(
+    runs: Runs,
+    tiny: Tiny,
+    write: Callable[..., Record],
+    tmp_path: Path,
+    hold: Callable[[str], Attempt],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Check that running runs, and files that a running sweep uses or may still need, are kept."""
+    record, idle = write(tiny[0], "running"), write(tiny[1], "done")
+    (runs.folder(idle.key) / FEATURES).mkdir()
+    (scratch := tmp_path / "ray" / "sweep-1").mkdir(parents=True)
+    monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
+    write_lease(scratch)
+    working = [hold(record.key).release, Heartbeat(scratch).stop]
+    for named in (set[str](), {record.key, idle.key}):
+        assert [*rubbish(runs, tmp_path / "ray", named), *unnamed(runs, tmp_path / "ray", named)] == []
+    for stop in working:
+        stop()
+    assert {one.path for one in rubbish(runs, tmp_path / "ray", {idle.key})} == {
+        runs.folder(idle.key) / FEATURES,
+        scratch,
+    }
+    assert [one.path for one in unnamed(runs, tmp_path / "ray", {idle.key})] == [runs.base(record.key)]

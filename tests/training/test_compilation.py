@@ -1,0 +1,118 @@
+"""Check that a network stays uncompiled, with a warning, if compilation fails or changes its results."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.models.byol_networks import Classifier
+from harness.models.pixel_networks import FCN, DepthNetwork
+from harness.models.resnet import ResNet, Stem
+from harness.training import compilation
+from harness.training.compilation import compile_encoder, compile_networks, compile_trained
+from harness.training.distributed import Ranks
+from harness.training.pretraining import pretraining_task
+from harness.training.supervised import Supervised
+from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
+
+CPU = torch.device("cpu")
+
+
+@pytest.fixture
+def encoder() -> ResNet:
+    """Return a frozen encoder, as evaluations use it."""
+    torch.manual_seed(0)
+    return ResNet("resnet_tiny").eval().requires_grad_(False)
+
+
+def test_a_compiled_encoder_computes_the_same_features(encoder: ResNet) -> None:
+    """Check that a compiled encoder computes the same features as an uncompiled one."""
+    view = torch.randn(4, 3, 16, 16)
+    fast = compile_encoder(encoder, view, "float32", backend="eager")
+    assert fast is not encoder
+    torch.testing.assert_close(fast(view), encoder(view), rtol=1e-5, atol=1e-5)
+
+
+def wrong(graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
+    """Return a function that computes wrong values, like a faulty compiler."""
+    return lambda *args: tuple(2 * out for out in graph(*args))
+
+
+def none(_graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
+    """Raise an error, like a compiler that does not support a network."""
+    raise NotImplementedError("no such kernel")
+
+
+@pytest.mark.parametrize(("backend", "reason"), [(wrong, "is off by"), (none, "cannot be compiled")])
+def test_an_encoder_that_is_compiled_wrongly_is_used_uncompiled(encoder: ResNet, backend: Any, reason: str) -> None:
+    """Check that an encoder that cannot be compiled correctly is used uncompiled, with one warning."""
+    with pytest.warns(UserWarning, match=f"the encoder {reason}"):
+        assert compile_encoder(encoder, torch.randn(4, 3, 16, 16), "float32", backend) is encoder
+
+
+def compiled(network: nn.Module) -> bool:
+    """Return whether any part of the network is compiled."""
+    return any(part._compiled_call_impl is not None for part in network.modules())
+
+
+@pytest.mark.parametrize("make", [Classifier, FCN, lambda encoder, _: DepthNetwork(encoder, (16, 8))])
+def test_a_compiled_network_gets_the_same_gradients(make: Callable[[ResNet, int], nn.Module]) -> None:
+    """Check that compiling a network changes neither its gradients nor its buffers."""
+    torch.manual_seed(0)
+    network = make(ResNet("resnet_tiny"), 3).train()
+    before, view = copy.deepcopy(network), torch.randn(4, 3, 32, 32)
+    compile_trained(network, view, "float32", backend="eager")
+    assert compiled(network)
+    assert all(torch.equal(one, other) for one, other in zip(network.buffers(), before.buffers(), strict=True))
+    for one in (network, before):
+        one(view).square().mean().backward()
+    for learned, plain in zip(network.parameters(), before.parameters(), strict=True):
+        torch.testing.assert_close(learned.grad, plain.grad, rtol=1e-3, atol=1e-5)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("backend", "reason"), [(wrong, "is off by"), (none, "cannot be compiled")])
+def test_a_network_that_is_compiled_wrongly_is_trained_uncompiled(
+    backend: Any, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a network is trained uncompiled, with a warning, if one of its blocks cannot be compiled correctly."""
+    monkeypatch.setattr(compilation, "BLOCKS", (Stem,))
+    network = Classifier(ResNet("resnet_tiny"), 3).train()
+    with pytest.warns(UserWarning, match=f"the network {reason}"):
+        compile_trained(network, torch.randn(4, 3, 16, 16), "float32", backend)
+    assert not compiled(network)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("objective", [BYOL, SUPERVISED], ids=["byol", "supervised"])
+def test_nothing_is_compiled_after_the_first_update(objective: dict[str, Any], digits: Dataset) -> None:
+    """Check that only the first update compiles the network, and that a smaller last batch needs no new compilation."""
+    graphs: list[torch.fx.GraphModule] = []
+
+    def backend(graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
+        graphs.append(graph)
+        return graph.forward
+
+    task = pretraining_task(pretrain(objective, update=8, statistics=4), digits, Ranks.join(8, 4))
+    compile_networks(task.state, backend)
+    batches = task.feed(0)
+    task.update(0, next(batches))
+    first = len(graphs)
+    assert first > 0
+    for step in range(1, 4):
+        task.update(step, next(batches))
+    assert len(graphs) == first
+    if isinstance(task, Supervised):
+        views = torch.randn(8, 3, 16, 16)
+        logits = task.logits(views)
+        scored = len(graphs)
+        torch.testing.assert_close(task.logits(views[:3]), logits[:3])  # the last batch of a split can be smaller
+        task.update(4, next(batches))
+        assert len(graphs) == scored > first
+    task.close()
