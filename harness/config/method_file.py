@@ -16,10 +16,10 @@ from typing import Any, Literal
 from harness.core.errors import ConfigError
 from harness.core.file_io import read_bounded
 from harness.core.from_dict import StructureError, structure, unknown
-from harness.methods import Range
+from harness.specs.own_method import Range
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
-# arguments have another meaning, increase it here and in harness.specs.pretraining.Method.
+# arguments have another meaning, increase it here and in harness.specs.pretraining.MethodSource.
 INTERFACE = 1
 COPY = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
 SETTINGS = "objective.settings"  # the setting that contains the values of the loss function's own parameters

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, ClassVar, Literal, Self
 
-from harness.methods import Range
 from harness.specs.base import Metric, Norm, Run, Spec, Subject, register
 from harness.specs.costs import KEPT, PARAMETER_BYTES, Costs, Form, Work, passing
 from harness.specs.datasets import DATASETS
+from harness.specs.own_method import Range
 
 # harness/training/precision.py explains what each precision means
 Precision = Literal["float32", "tf32", "bfloat16", "float64"]
@@ -138,7 +138,7 @@ class Model:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Method:
+class MethodSource:
     """The identity of a user's own method: its function `name`, and the hash of the Python file with this function.
 
     interface: a number that changes if methods get other arguments.
@@ -192,12 +192,12 @@ class Objective:
     cross_model: float | None = neutral(None)
     tangential: bool = neutral(False)
     label_smoothing: float = neutral(0.0)
-    method: Method | None = neutral(None)
+    method: MethodSource | None = neutral(None)
     settings: dict[str, Any] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
 
 
 @dataclass(frozen=True, kw_only=True)
-class Optimizer:
+class OptimizerSpec:
     """The optimizer of a pretraining.
 
     Attributes:
@@ -248,7 +248,7 @@ class Pretrain(Subject, Run):
     data: Data
     model: Model
     objective: Objective
-    optimizer: Optimizer
+    optimizer: OptimizerSpec
     schedule: Schedule
     seed: int
     precision: Precision = neutral("float32")

@@ -13,7 +13,7 @@ from typing import Any
 from harness.config.method_file import SETTINGS, limits
 from harness.core.from_dict import StructureError
 from harness.specs.datasets import DATASETS, RecordType
-from harness.specs.pretraining import Objective, Optimizer, Pretrain, Schedule, View
+from harness.specs.pretraining import Objective, OptimizerSpec, Pretrain, Schedule, View
 
 WIDEST = 4  # the largest width in Table 9; wider encoders are not implemented, and their costs are unknown
 
@@ -168,7 +168,7 @@ def _check_target(objective: Objective) -> None:
         raise StructureError("objective.tau_base", f"must lie between 0 and 1, not {objective.tau_base}")
 
 
-def _check_optimizer(optimizer: Optimizer) -> None:
+def _check_optimizer(optimizer: OptimizerSpec) -> None:
     for name, most in (
         ("base_lr", math.inf),
         ("weight_decay", math.inf),

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 from torch import nn
 
 from harness.specs.base import Tuning
-from harness.specs.pretraining import Optimizer, Precision
+from harness.specs.pretraining import OptimizerSpec, Precision
 from harness.training.batches import StreamFeed, noise
 from harness.training.compilation import all_ranks_compile, compile_trained
 from harness.training.optimizers import build_optimizer
@@ -32,7 +32,7 @@ class FinetuneBase(Generic[N]):
         last: nn.Module | None = None,
     ) -> None:
         self.network, self._reading = network, feed
-        sgd = Optimizer(
+        sgd = OptimizerSpec(
             name="sgd",
             base_lr=spec.learning_rate,
             weight_decay=spec.weight_decay,

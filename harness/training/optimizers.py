@@ -15,11 +15,11 @@ from harness.core.devices import is_accelerator
 if TYPE_CHECKING:
     from torch import nn
 
-    from harness.specs.pretraining import Optimizer
+    from harness.specs.pretraining import OptimizerSpec
 
 
 def build_optimizer(
-    spec: Optimizer, encoder: nn.Module, projector: nn.Module, predictor: nn.Module | None
+    spec: OptimizerSpec, encoder: nn.Module, projector: nn.Module, predictor: nn.Module | None
 ) -> TorchOptimizer:
     """Return the optimizer that a spec describes: LARS, SGD with Nesterov momentum, or Adam.
 

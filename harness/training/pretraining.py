@@ -20,7 +20,7 @@ from torch.nn import functional as F
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet, initialise
-from harness.specs.pretraining import Optimizer, Pretrain
+from harness.specs.pretraining import OptimizerSpec, Pretrain
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import Feed, TrainingBatch, noise
 from harness.training.checkpoint import save_encoder
@@ -193,7 +193,9 @@ def pretraining_task(
 class OnlineClassifier:
     """A linear classifier on the encoder's output for the first view, with the encoder's type of optimizer."""
 
-    def __init__(self, features: int, classes: int, spec: Optimizer, device: torch.device, dtype: torch.dtype) -> None:
+    def __init__(
+        self, features: int, classes: int, spec: OptimizerSpec, device: torch.device, dtype: torch.dtype
+    ) -> None:
         layer = nn.Linear(features, classes)
         initialise(layer)
         self.layer = layer.to(device, dtype)

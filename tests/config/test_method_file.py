@@ -9,7 +9,7 @@ import pytest
 
 from harness.config.method_file import method_settings, read_copy
 from harness.core.errors import ConfigError
-from harness.specs.pretraining import Method
+from harness.specs.pretraining import MethodSource
 from harness.specs.run_key import plain
 
 HEAD = "from harness.methods import method\n"
@@ -36,7 +36,7 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
     assert found["objective.settings"] == {"a": 1.0, "b": -2, "c": True, "d": "x"}
     assert isinstance(found["objective.settings"]["a"], float)
     sha256 = hashlib.sha256(text.encode()).hexdigest()
-    assert plain(Method(**found["objective.method"])) == {"interface": 1, "name": "mine", "sha256": sha256}
+    assert plain(MethodSource(**found["objective.method"])) == {"interface": 1, "name": "mine", "sha256": sha256}
     assert (found["objective.predictor"], found["objective.target"]) == (True, "ema")
 
 

@@ -12,23 +12,25 @@ from torch.optim import Optimizer as TorchOptimizer
 
 from harness.models.byol_networks import MLP
 from harness.models.resnet import ResNet
-from harness.specs.pretraining import Optimizer
+from harness.specs.pretraining import OptimizerSpec
 from harness.training.optimizers import LARS, build_optimizer, parameter_groups
 
 RATE = 0.3
 
 
-def lars(**changes: Any) -> Optimizer:
+def lars(**changes: Any) -> OptimizerSpec:
     """Return the settings of LARS with a noticeable weight decay."""
-    return Optimizer(**{"name": "lars", "base_lr": 1.0, "weight_decay": 0.1, "momentum": 0.9, "trust": 1e-3, **changes})
+    return OptimizerSpec(
+        **{"name": "lars", "base_lr": 1.0, "weight_decay": 0.1, "momentum": 0.9, "trust": 1e-3, **changes}
+    )
 
 
-def adam(**changes: Any) -> Optimizer:
+def adam(**changes: Any) -> OptimizerSpec:
     """Return the settings of Adam."""
     return lars(**{"name": "adam", "trust": None, **changes})
 
 
-def sgd(**changes: Any) -> Optimizer:
+def sgd(**changes: Any) -> OptimizerSpec:
     """Return the settings of SGD."""
     return lars(**{"name": "sgd", "trust": None, **changes})
 

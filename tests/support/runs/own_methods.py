@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.method_file import method_settings
-from harness.specs.pretraining import Method, Pretrain
+from harness.specs.pretraining import MethodSource, Pretrain
 from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import pretrain
 
@@ -16,4 +16,4 @@ EXAMPLES = {name: CHECKOUT / "examples" / "methods" / f"{name}.py" for name in (
 def own(path: Path, **how: Any) -> Pretrain:
     """Return a small pretraining with the method in a file; `how` is passed on to `pretrain`."""
     told = {name.removeprefix("objective."): value for name, value in method_settings(path, path.name).items()}
-    return pretrain({**told, "method": Method(**told["method"]), "tau_base": 0.9}, **how)
+    return pretrain({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)

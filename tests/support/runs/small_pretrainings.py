@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Data, Model, Objective, Optimizer, Pretrain, Schedule, View, Views
+from harness.specs.pretraining import Data, Model, Objective, OptimizerSpec, Pretrain, Schedule, View, Views
 
 SIZE = 16
 IMAGES = 64
@@ -92,7 +92,7 @@ def pretrain(
             predictor=(32, 16) if objective["predictor"] else None,
         ),
         objective=Objective(**{"name": "bootstrap", **objective}),
-        optimizer=Optimizer(name="lars", base_lr=1.0, weight_decay=1e-6, momentum=0.9, trust=1e-3),
+        optimizer=OptimizerSpec(name="lars", base_lr=1.0, weight_decay=1e-6, momentum=0.9, trust=1e-3),
         schedule=Schedule(epochs=epochs, warmup_epochs=0, update_batch=update, statistics_batch=statistics),
         seed=0,
         precision=precision or str(torch.get_default_dtype()).removeprefix("torch."),
