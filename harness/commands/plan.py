@@ -17,6 +17,7 @@ from harness.commands.request import (
 from harness.commands.screen import count, grid, print_grid, print_json, say
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
+from harness.core.units import format_duration
 from harness.planning.budget import (
     ONE_AT_A_TIME,
     Cluster,
@@ -32,7 +33,7 @@ from harness.planning.budget import (
 from harness.planning.cost_model import Speed
 from harness.planning.machines import Gpus
 from harness.planning.plan import Plan, Planned
-from harness.planning.progress import duration, lines, summary, title
+from harness.planning.progress import lines, summary, title
 from harness.planning.site import Site, read_site
 from harness.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
 from harness.specs.costs import Form
@@ -423,7 +424,7 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
             ]
         )
     for line in board:
-        eta = f", ETA {duration(line.eta_s)}" if line.status == "running" else ""
+        eta = f", ETA {format_duration(line.eta_s)}" if line.status == "running" else ""
         say(f"{line.status:12} {line.share:4.0%}  {title(line.run)}{eta}")
     say(summary(board))
     return 0

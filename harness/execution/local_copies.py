@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import readable_size
+from harness.core.units import format_bytes
 from harness.data.storage.prepared_dataset import Dataset, Manifest, open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run_observer import RunObserver
@@ -159,4 +159,4 @@ def _whole(copy: Path, stated: dict[str, Any]) -> bool:
 def _check_space(needed: int, folder: Path) -> None:
     free = shutil.disk_usage(folder).free
     if needed > free:
-        raise NoCopyError(f"it needs {readable_size(needed)}, and only {readable_size(free)} are free there")
+        raise NoCopyError(f"it needs {format_bytes(needed)}, and only {format_bytes(free)} are free there")

@@ -1,4 +1,4 @@
-"""Show progress on a terminal as a table of runs or a progress bar, and elsewhere as single lines of text."""
+"""Show the progress of runs as a table on a terminal, and elsewhere as single lines of text."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from dataclasses import dataclass
 
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
 from rich.table import Table
 from rich.text import Text
 
+from harness.core.units import format_duration
 from harness.execution.run_observer import RunProgress, read_progress
 from harness.planning.plan import Plan, Planned, status
 from harness.tracking.record import FINISHED, Runs
@@ -74,14 +74,6 @@ def title(run: Planned) -> str:
     return f"{run.kind} {run.cells[0]}{more} seed {run.seed}"
 
 
-def duration(seconds: float | None) -> str:
-    if seconds is None:
-        return "unknown"
-    minutes, rest = divmod(round(seconds), 60)
-    hours, minutes = divmod(minutes, 60)
-    return f"{hours}:{minutes:02d}:{rest:02d}" if hours else f"{minutes}:{rest:02d}"
-
-
 def render(board: list[Line], elapsed_s: float, left_s: float | None) -> RenderableType:
     table = Table(box=None, pad_edge=False)
     for name in ("run", "progress", "updates/s", "ETA"):
@@ -89,7 +81,7 @@ def render(board: list[Line], elapsed_s: float, left_s: float | None) -> Rendera
     for line in board:
         if line.status == "running":
             speed = f"{line.seen.updates_per_s:.1f}" if line.seen else "-"
-            table.add_row(title(line.run), f"{line.share:.0%}", speed, duration(line.eta_s))
+            table.add_row(title(line.run), f"{line.share:.0%}", speed, format_duration(line.eta_s))
     return Group(table, Text(progress(board, elapsed_s, left_s)))
 
 
@@ -103,7 +95,7 @@ def summary(board: list[Line]) -> str:
 
 def progress(board: list[Line], elapsed_s: float, left_s: float | None) -> str:
     """Return the same text as `summary`, followed by the elapsed and the remaining time."""
-    return f"{summary(board)}; elapsed {duration(elapsed_s)}, ETA {duration(left_s)}"
+    return f"{summary(board)}; elapsed {format_duration(elapsed_s)}, ETA {format_duration(left_s)}"
 
 
 class Board:
@@ -156,7 +148,7 @@ class Board:
             if done < line.seen.total and still_s > patience_s(line.seen):
                 self._reported.add(key)
                 usual = f"{1 / line.seen.updates_per_s:.2g} s"
-                problem = f"no update for {duration(still_s)}, although an update usually takes {usual}"
+                problem = f"no update for {format_duration(still_s)}, although an update usually takes {usual}"
                 yield f"{title(line.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
 
     def _turn(self, key: str) -> tuple[bool, int]:
@@ -244,54 +236,8 @@ class LiveView:
             for line in board:
                 if line.status in FINISHED and line.run.key not in already_shown:
                     already_shown.add(line.run.key)
-                    spent = f" in {duration(line.seen.spent_s)}" if line.seen else ""
+                    spent = f" in {format_duration(line.seen.spent_s)}" if line.seen else ""
                     self._say(f"{line.status}: {title(line.run)}{spent}")
             if not over and time.monotonic() - spoken >= PLAIN_SECONDS:
                 spoken = time.monotonic()
                 self._say("; ".join((progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines())))
-
-
-PAUSE = 0.1  # the progress bar is redrawn at most once in this many seconds
-
-
-class ProgressBar:
-    """A progress bar that counts images.
-
-    Inside a `with` block, call the progress bar with the number of finished images and the total number of images.
-    """
-
-    def __init__(self, title: str, say: Callable[[str], None], console: Console | None = None) -> None:
-        self._title, self._say = title, say
-        self._console = console or Console()
-        self._started = self._spoken = time.monotonic()
-        speed = TextColumn("{task.fields[speed]:.0f} images/s")
-        columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), speed, TimeRemainingColumn())
-        self._live = Progress(*columns, console=self._console, transient=True)
-        self._task: TaskID | None = None
-
-    def __enter__(self) -> ProgressBar:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        if self._task is not None:
-            self._live.stop()
-
-    def __call__(self, done: int, total: int) -> None:
-        if done == 1:
-            self._started = time.monotonic()
-        now = time.monotonic()
-        if now - self._spoken < (PAUSE if self._console.is_terminal else PLAIN_SECONDS) and done != total:
-            return
-        self._spoken = now
-        speed = done / max(now - self._started, 1e-9)
-        if self._console.is_terminal:
-            self._draw(done, total, speed)
-        elif done != total:
-            left = duration((total - done) / speed)
-            self._say(f"{self._title}: {done} of {total} images, {speed:.0f} images/s, ETA {left}")
-
-    def _draw(self, done: int, total: int, speed: float) -> None:
-        if self._task is None:
-            self._live.start()
-            self._task = self._live.add_task(self._title, speed=speed)
-        self._live.update(self._task, completed=done, total=total, speed=speed)

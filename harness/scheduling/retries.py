@@ -17,8 +17,9 @@ from ray.exceptions import RayError, RayTaskError
 from ray.train.v2._internal.exceptions import RayTrainError
 from ray.tune import Callback
 
+from harness.core.units import format_duration
 from harness.execution.run_observer import read_progress
-from harness.planning.progress import duration, patience_s
+from harness.planning.progress import patience_s
 from harness.scheduling.ray_cluster import kill_process, release_abandoned
 from harness.tracking.attempt import fail
 from harness.tracking.lease import Owner, last_beat, read_owner
@@ -298,7 +299,7 @@ class HangingRuns(Callback):
         last, silent_s = before.get(folder, (None, 0.0))
         silent_s = silent_s + self._every_s if beat == last else 0.0
         if silent_s >= FROZEN_SECONDS:
-            return f"no sign of life for {duration(silent_s)}"
+            return f"no sign of life for {format_duration(silent_s)}"
         self._beats[folder] = beat, silent_s
         return None
 
@@ -310,6 +311,6 @@ class HangingRuns(Callback):
         done, still_s = before.get(folder, (seen.done, -math.inf))
         still_s = still_s + self._every_s if done == seen.done else 0.0
         if still_s > HANGING * patience_s(seen):
-            return f"no update for {duration(still_s)}"
+            return f"no update for {format_duration(still_s)}"
         self._seen[folder] = seen.done, still_s
         return None

@@ -7,14 +7,14 @@ import io
 import pytest
 from rich.console import Console
 
-from harness.planning import progress as room
-from harness.planning.progress import ProgressBar
+from harness.core import progress_bar
+from harness.core.progress_bar import ProgressBar
 
 
 def test_without_a_terminal_there_are_occasional_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that logs get an occasional line with speed and ETA, not one per image."""
     clock = iter(float(second) for second in range(1000))
-    monkeypatch.setattr(room.time, "monotonic", lambda: next(clock))
+    monkeypatch.setattr(progress_bar.time, "monotonic", lambda: next(clock))
     said: list[str] = []
     with ProgressBar("food101", said.append, Console(file=io.StringIO())) as bar:
         for done in range(1, 51):
@@ -27,7 +27,7 @@ def test_without_a_terminal_there_are_occasional_lines(monkeypatch: pytest.Monke
 
 def test_on_a_terminal_there_is_a_bar(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the bar shows title, count and speed, and that no plain lines appear with it."""
-    monkeypatch.setattr(room, "PAUSE", 0.0)
+    monkeypatch.setattr(progress_bar, "REDRAW_INTERVAL_S", 0.0)
     screen, said = io.StringIO(), []
     with ProgressBar("food101", said.append, Console(file=screen, force_terminal=True, width=100)) as bar:
         for done in range(1, 8):

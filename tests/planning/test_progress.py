@@ -15,10 +15,11 @@ from rich.console import Console
 
 from harness.config.expand import expand
 from harness.config.members import Expansion
+from harness.core.units import format_duration
 from harness.execution.run_observer import RunObserver, RunProgress
 from harness.planning import progress as live_view
 from harness.planning.plan import Plan, Status, status
-from harness.planning.progress import Board, Line, LiveView, duration, lines, progress, render, title
+from harness.planning.progress import Board, Line, LiveView, lines, progress, render, title
 from harness.tracking.record import Runs
 from harness.training.loop import Progress
 
@@ -44,7 +45,7 @@ def test_progress_and_eta_of_a_run(planned: Planning, two_cells: Expansion) -> N
 
 def test_durations() -> None:
     """Check that durations are shown in minutes and seconds, with hours if needed, and as `unknown` if not known."""
-    assert [duration(s) for s in (None, 0, 59.6, 61, 3661)] == ["unknown", "0:00", "1:00", "1:01", "1:01:01"]
+    assert [format_duration(s) for s in (None, 0, 59.6, 61, 3661)] == ["unknown", "0:00", "1:00", "1:01", "1:01:01"]
 
 
 def test_the_progress_counts_diverged_and_failed_runs(planned: Planning, two_cells: Expansion) -> None:

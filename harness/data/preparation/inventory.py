@@ -9,13 +9,13 @@ from pathlib import Path
 from harness.core.errors import ConfigError, DataError
 from harness.core.limited_process import ROOM, run_limited
 from harness.core.parallel_map import cores
+from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.prepare import add_list, add_subsets, prepare_own
 from harness.data.preparation.prepare import prepare as write
 from harness.data.preparation.verify import check
 from harness.data.readers.own import MOST
 from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of, full_name, generated
 from harness.data.storage.prepared_dataset import FILE, JOINED, load, open_dataset
-from harness.planning.progress import ProgressBar
 from harness.planning.site import Site, check_writable
 from harness.specs.datasets import DATASETS, find_own
 

@@ -20,6 +20,7 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.file_io import write_durably
+from harness.core.units import format_bytes
 from harness.data.preparation.convert import Intake, Journal, Progress, examine
 from harness.data.raw_files.images import LIMITED
 from harness.data.readers.digits import digits
@@ -327,12 +328,10 @@ def _check_space(name: str, intake: Intake, scratch: Scratch, report: Report) ->
     numbers = _ordered(intake.source, np.concatenate([intake.source.splits[split] for split in SPLITS]))
     directory, written = scratch.final.parent, sum(path.stat().st_size for path in scratch.new.glob("*.beton"))
     needed, free = max(0, intake.estimated_bytes(numbers) - written), shutil.disk_usage(directory).free
-    report(
-        f"{name}: {len(numbers)} images, about {readable_size(needed)}; {readable_size(free)} are free in {directory}"
-    )
+    report(f"{name}: {len(numbers)} images, about {format_bytes(needed)}; {format_bytes(free)} are free in {directory}")
     if needed > free:
         raise DataError(
-            f"{name} needs about {readable_size(needed)}, but {directory} has only {readable_size(free)}; "
+            f"{name} needs about {format_bytes(needed)}, but {directory} has only {format_bytes(free)}; "
             "free some space, or set HARNESS_DATA to another folder"
         )
 
@@ -382,9 +381,4 @@ def _say(name: str, manifest: Manifest, folder: Path, report: Report) -> None:
         report(f"{name}: {images['grey']} grey images")
     if images["small"] and manifest.encoding != "rgb":
         report(f"{name}: {images['small']} images have a side below 224 pixels, so crops of 224 pixels enlarge them")
-    report(f"{name}: ready in {folder} ({counts}; {readable_size(size)})")
-
-
-def readable_size(count: float) -> str:
-    """Format a number of bytes as MB or GB."""
-    return f"{count / 1e9:.1f} GB" if count >= 1e9 else f"{count / 1e6:.1f} MB"
+    report(f"{name}: ready in {folder} ({counts}; {format_bytes(size)})")
