@@ -52,7 +52,7 @@ def prepare(dataset: str | None, **options: Any) -> int:
     """Prepare a dataset, add image lists to it, or check it; if no name is given, list all datasets."""
     from harness.data.preparation import inventory  # noqa: PLC0415  # imports numpy and dataset readers
 
-    return inventory.prepare(dataset, inventory.PrepareOptions(**options), read_site(), say)
+    return inventory.prepare(dataset, inventory.PrepareOptions(**options), read_site().data, say)
 
 
 def import_encoder(file: Path, name: str) -> int:
@@ -65,7 +65,7 @@ def import_encoder(file: Path, name: str) -> int:
 def _import_encoder(file: Path, name: str) -> int:
     from harness.interop import exchange  # noqa: PLC0415  # imports torch
 
-    return exchange.import_encoder(file, name, read_site(), say)
+    return exchange.import_encoder(file, name, read_site().runs, commit(), say)
 
 
 def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
@@ -74,7 +74,7 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
 
     site = read_site()
     key = addressed_run(with_seed(address, seed), profile, site.runs)
-    return exchange.export_encoder(key, form, out, site, say)
+    return exchange.export_encoder(key, form, out, site.runs, say)
 
 
 def sync_all(rebuild: bool, verify: bool) -> int:

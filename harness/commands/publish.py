@@ -48,7 +48,7 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     cell = replace(cell, members=tuple(members.values()))
     site = read_site()
     results = as_synced(plan_of([cell], profile, site, measured=False), site)
-    facts, libraries = checkpoint_exchange.publish_encoder(chosen.subject_key, out, site)
+    facts, libraries = checkpoint_exchange.publish_encoder(chosen.subject_key, out, site.runs)
     write_whole(out / "README.md", model_card(cell, chosen, results, facts, libraries, licence).encode())
     say(f"{shown(out)}: README.md shows how to load the encoder")
 

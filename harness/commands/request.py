@@ -249,11 +249,11 @@ def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | 
     counts: dict[tuple[str, str], float] = {}
     commands: dict[tuple[str, str], tuple[str, ...]] = {}
     for cell, name in counted.items():
-        found = datasets.counts(name, site)
+        found = datasets.counts(name, site.data)
         counts |= {(cell, f"split.{what}"): float(count) for what, count in found.items()}
         if not found:
             commands[COUNTED, cell] = (prepare_command(name),)
-    lacking = datasets.absent({run.dataset for run in missing}, site)
+    lacking = datasets.absent({run.dataset for run in missing}, site.data)
     for run in missing:
         for name in run.cells if run.dataset in lacking else ():
             table, _, cell = name.removeprefix("table").partition(":")

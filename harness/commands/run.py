@@ -80,13 +80,13 @@ def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     from harness.data.storage.catalogue import generated  # noqa: PLC0415  # imports readers and numpy
 
     pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
-    absent = datasets.absent(wanted, site)
+    absent = datasets.absent(wanted, site.data)
     twins = {name for name in counted if generated(name)}
-    datasets.ready(twins | wanted - (absent.keys() - pretrained), site, say)
+    datasets.ready(twins | wanted - (absent.keys() - pretrained), site.data, say)
     for why in absent.values():
         warn(f"{why}; runs that need it are left out")
     rest = plan.without(absent)
-    datasets.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site)
+    datasets.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
     return rest
 
 

@@ -114,7 +114,7 @@ def _described(name: str, plan: Plan, site: Site) -> str:
     manifest = open_dataset(name, site.data).manifest
     lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
     # Image lists of balanced subsets are not checked, because a sweep creates them if they are missing.
-    check_lists({(name, split) for split in lists if not split.startswith("balanced-")}, site)
+    check_lists({(name, split) for split in lists if not split.startswith("balanced-")}, site.data)
     kind = "stand-in" if name.endswith(STAND_IN) else f"from {manifest.source}" if manifest.source else "built in"
     images = ", ".join(f"{count} {split}" for split, count in manifest.counts.items())
     return f"{images} images, {kind}"

@@ -31,7 +31,6 @@ from harness.interop.torch_files import (
     save_tensors,
     tensors_sha256,
 )
-from harness.planning.site import Site, commit
 from harness.specs.base import Spec, Subject, subject_of
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import Imported, Pretrain
@@ -43,11 +42,11 @@ _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 KNOWN = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
 
 
-def import_encoder(file: Path, name: str, here: Site, say: Callable[[str], None]) -> int:
+def import_encoder(file: Path, name: str, runs: Runs, commit: str, say: Callable[[str], None]) -> int:
     """Store the encoder in `file` as a finished run, and describe it in experiments/imported/<name>.yaml.
 
     For a TensorFlow checkpoint, `file` is the path of its index file, with or without `.index`, or the folder of the
-    checkpoint.
+    checkpoint. `commit` is the commit of the harness, which the record of the run names.
     """
     if not _NAME.fullmatch(name):
         raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
@@ -65,25 +64,25 @@ def import_encoder(file: Path, name: str, here: Site, say: Callable[[str], None]
         inputs=conventions.inputs,
     )
     described = _describe(name, spec, source)
-    _keep(spec, state, source, here.runs)
+    _keep(spec, state, source, runs, commit)
     shown = f"{encoder} of width {width}, {conventions}"
-    say(f"{shown}, from {source['origin']}: {here.runs.folder(run_key(spec))}")
+    say(f"{shown}, from {source['origin']}: {runs.folder(run_key(spec))}")
     say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
     return 0
 
 
-def export_encoder(key: str, form: str, out: Path | None, here: Site, say: Callable[[str], None]) -> int:
+def export_encoder(key: str, form: str, out: Path | None, runs: Runs, say: Callable[[str], None]) -> int:
     """Write the encoder of the run `key` to a file that says how to use the encoder, and how it was trained.
 
     With `form` set to `torchvision` or `timm`, the file can be loaded into a model of the library with this name; only
     the weights of the model's classifier are missing. Such a file cannot contain texts, which are therefore written to
     a JSON file beside it.
     """
-    facts = facts_of(here.runs, key)
+    facts = facts_of(runs, key)
     shown = f"{facts['encoder']} of width {facts['width']}, {facts['norm']} norm, {_conventions(facts)}"
     if form != "safetensors" and not is_known(facts, form):
         raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
-    tensors = trained_tensors(here.runs, key)
+    tensors = trained_tensors(runs, key)
     if form == "safetensors":
         path = out or Path(f"{facts['encoder']}-{key}.safetensors")
         write_safetensors(path, tensors, facts)
@@ -95,14 +94,14 @@ def export_encoder(key: str, form: str, out: Path | None, here: Site, say: Calla
     return 0
 
 
-def publish_encoder(key: str, folder: Path, here: Site) -> tuple[dict[str, Any], list[str]]:
+def publish_encoder(key: str, folder: Path, runs: Runs) -> tuple[dict[str, Any], list[str]]:
     """Write model.safetensors and, if timm has the model, config.json, with which timm loads it.
 
     Return the facts about the encoder, and which of torchvision and timm have its model.
     """
-    facts = facts_of(here.runs, key)
+    facts = facts_of(runs, key)
     libraries = [library for library in KNOWN if is_known(facts, library)]
-    write_safetensors(folder / "model.safetensors", trained_tensors(here.runs, key), facts)
+    write_safetensors(folder / "model.safetensors", trained_tensors(runs, key), facts)
     if "timm" in libraries:
         config = json.dumps(_timm_config(facts), indent=1).encode()
         write_file(folder / "config.json", lambda file: file.write(config))
@@ -222,7 +221,7 @@ def _describe(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
     return path
 
 
-def _keep(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs) -> None:
+def _keep(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs, commit: str) -> None:
     started = time.time()
     key = write_spec(runs, spec)
     save_tensors(runs.folder(key) / "encoder.safetensors", state)
@@ -231,7 +230,7 @@ def _keep(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], r
         kind=spec.kind,
         state="running",
         spec=plain(spec),
-        commit=commit(),
+        commit=commit,
         environment={"imported": dict(source)},
         started_unix_s=started,
     )

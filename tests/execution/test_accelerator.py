@@ -123,7 +123,7 @@ def test_exported_encoder_needs_no_device(kind: str, carried_out: Path, tmp_path
     (spec,) = runs_of(kind)
     assert isinstance(spec, Pretrain)
     site = Site(home=carried_out / kind, data=tmp_path, tracking_uri="")
-    export_encoder(run_key(spec), "safetensors", tmp_path / "encoder.safetensors", site, lambda _: None)
+    export_encoder(run_key(spec), "safetensors", tmp_path / "encoder.safetensors", site.runs, lambda _: None)
     ResNet(spec.model.encoder, spec.model.width).load_state_dict(load_file(tmp_path / "encoder.safetensors"))
 
 

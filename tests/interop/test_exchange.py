@@ -66,7 +66,7 @@ def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
 
     def run(file: Path, name: str = "theirs") -> tuple[str, list[str]]:
         said: list[str] = []
-        assert import_encoder(file, name, here, said.append) == 0
+        assert import_encoder(file, name, here.runs, "unknown", said.append) == 0
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
         described.pop("source")
         return run_key(structure(Imported, {"kind": "imported", **described})), said
@@ -83,7 +83,7 @@ def exported(here: Site) -> Callable[..., Path]:
     """Return a function that exports a run to a file."""
 
     def run(key: str, form: str, out: Path) -> Path:
-        assert export_encoder(key, form, out, here, silent) == 0
+        assert export_encoder(key, form, out, here.runs, silent) == 0
         return out
 
     return run
@@ -141,13 +141,13 @@ def test_every_name_of_a_tensorflow_checkpoint_gives_the_same_run(
     torch.testing.assert_close(got, torch.from_numpy(truth["embedding"]), rtol=1e-4, atol=1e-4)
     assert imported(exported(key, "safetensors", tmp_path / "out.safetensors"), "back")[0] == key
     with pytest.raises(ConfigError, match="same_pool padding and unit inputs, which torchvision has no model for"):
-        export_encoder(key, "torchvision", None, here, silent)
+        export_encoder(key, "torchvision", None, here.runs, silent)
 
 
 def test_an_import_without_a_checkout(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that outside a checkout, an encoder is described in the working folder, where tables then find it."""
     monkeypatch.delenv("HARNESS_ROOT")
-    import_encoder(GOLDEN / "byol_small_checkpoint.pkl", "theirs", here, silent)
+    import_encoder(GOLDEN / "byol_small_checkpoint.pkl", "theirs", here.runs, "unknown", silent)
     assert named_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
 
 
@@ -281,11 +281,11 @@ def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[s
     """
     key = write_spec(runs, tiny[0])
     with pytest.raises(ConfigError, match=r"encoder\.safetensors does not exist"):
-        export_encoder(key, "safetensors", None, here, silent)
+        export_encoder(key, "safetensors", None, here.runs, silent)
     hold(key)
     state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
     save_file(state, runs.folder(key) / "encoder.safetensors")
-    export_encoder(key, "safetensors", None, here, silent)
+    export_encoder(key, "safetensors", None, here.runs, silent)
     with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
         facts = file.metadata()
     assert run_key(spec_from(json.loads(facts["spec"]), Pretrain)) == facts["key"] == key
@@ -294,7 +294,7 @@ def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[s
     assert set(back) == set(state)
     assert all(torch.equal(back[name], state[name]) for name in state)
     with pytest.raises(ConfigError, match=r"is a resnet_tiny of width 1.*, which torchvision has no model for"):
-        export_encoder(key, "torchvision", None, here, silent)
+        export_encoder(key, "torchvision", None, here.runs, silent)
 
 
 def test_runs_that_cannot_be_exported(
@@ -302,19 +302,19 @@ def test_runs_that_cannot_be_exported(
 ) -> None:
     """Check that an export is refused if timm or torchvision has no equivalent network, or if there is no encoder."""
     with pytest.raises(ConfigError, match="there is no run nonsense"):
-        export_encoder("nonsense", "timm", None, here, silent)
+        export_encoder("nonsense", "timm", None, here.runs, silent)
     with pytest.raises(ConfigError, match=f"is an evaluation; export the encoder it measures, {tiny[1].subject}"):
-        export_encoder(write_spec(runs, tiny[1]), "timm", None, here, silent)
+        export_encoder(write_spec(runs, tiny[1]), "timm", None, here.runs, silent)
     key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
     with pytest.raises(ConfigError, match="same padding and normalised inputs, which timm has no model for"):
-        export_encoder(key, "timm", None, here, silent)
+        export_encoder(key, "timm", None, here.runs, silent)
     with pytest.raises(ConfigError, match="cannot be written"):
-        export_encoder(key, "safetensors", Path("checkout"), here, silent)
+        export_encoder(key, "safetensors", Path("checkout"), here.runs, silent)
     group = replace(tiny[0], model=replace(tiny[0].model, encoder="resnet18", norm="group"))
     key = write_spec(runs, group)
     (runs.folder(key) / "encoder.safetensors").write_bytes(b"")
     with pytest.raises(ConfigError, match=r"group norm, torch padding .*, which torchvision has no model for"):
-        export_encoder(key, "torchvision", None, here, silent)
+        export_encoder(key, "torchvision", None, here.runs, silent)
 
 
 def test_files_that_cannot_be_imported(

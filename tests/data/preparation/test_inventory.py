@@ -75,31 +75,31 @@ def test_invalid_commands(command: list[str], words: str, here: Site, capsys: py
 
 def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
     """Check that a sweep generates small stand-in datasets itself, and names the command that prepares a real one."""
-    ready({"flowers-stand-in"}, here, lambda _: None)
+    ready({"flowers-stand-in"}, here.data, lambda _: None)
     assert (here.data / "flowers-stand-in/manifest.json").exists()
     with pytest.raises(DataError, match=r"harness prepare flowers --source FOLDER"):
-        ready({"flowers"}, here, lambda _: None)
+        ready({"flowers"}, here.data, lambda _: None)
 
 
 def test_a_missing_list_of_images_is_reported_before_the_sweep(here: Site) -> None:
     """Check that a missing list of images is reported before the sweep, not after weeks of pretraining."""
-    ready({"digits"}, here, lambda _: None)
-    check_lists({("digits", "train"), ("digits", "balanced-10")}, here)
+    ready({"digits"}, here.data, lambda _: None)
+    check_lists({("digits", "train"), ("digits", "balanced-10")}, here.data)
     with pytest.raises(ConfigError, match=r"no list of images simclr-1; .*harness prepare digits --list simclr-1=FILE"):
-        check_lists({("digits", "simclr-1"), ("digits", "train")}, here)
+        check_lists({("digits", "simclr-1"), ("digits", "train")}, here.data)
 
 
 def test_missing_and_damaged_datasets(here: Site) -> None:
     """Check that missing and damaged datasets are reported unless they can be generated."""
-    assert absent({"flowers-stand-in", "digits"}, here) == {}
+    assert absent({"flowers-stand-in", "digits"}, here.data) == {}
     damaged = here.data / "dtd" / "manifest.json"
     damaged.parent.mkdir(parents=True)
     damaged.write_text("{")
-    found = absent({"pets", "dtd", "digits"}, here)
+    found = absent({"pets", "dtd", "digits"}, here.data)
     assert list(found) == ["dtd", "pets"]
     assert "cannot be read" in found["dtd"].problem
     assert all(error.remedy == f"run {prepare_command(name)}" for name, error in found.items())
-    assert (counts("dtd", here), counts("pets", here)) == ({}, {})
+    assert (counts("dtd", here.data), counts("pets", here.data)) == ({}, {})
 
 
 @pytest.mark.long
