@@ -184,7 +184,7 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
 
 def _started(spec: Run, key: str, context: RunContext, before: Record | None) -> Record:
     """Return the first record of a new attempt; a run that was retired (`harness retire`) starts from the beginning."""
-    code = code_digest(spec.kind)
+    code = code_digest()
     before = None if before is None or before.state == "retired" else before
     return Record(
         key=key,

@@ -82,9 +82,9 @@ def test_cells_made_by_changed_code_are_named(
     store = MemoryStore()
     monkeypatch.setattr(import_module("harness.commands.report"), "open_store", lambda _site: store)
     keys = set()
-    for cell, code in (("byol", "0" * 16), ("simclr", code_digest("linear"))):
+    for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
         (member,) = expand("5b", "laptop", seeds=1, cell=cell).members
-        write(member.subject, "done", code=code_digest("pretrain"))
+        write(member.subject, "done", code=code_digest())
         write(member.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(member.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0

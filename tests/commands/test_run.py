@@ -64,7 +64,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
 ) -> None:
     """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
     (member,) = expand("5b", "laptop", seeds=1, cell="byol").members
-    write(member.subject, "done", code=code_digest("pretrain"))
+    write(member.subject, "done", code=code_digest())
     evaluation = write(member.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
     for verb in ("plan", "status", "run"):

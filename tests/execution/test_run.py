@@ -85,7 +85,7 @@ def test_a_run_resumed_under_another_commit(runs: Runs, place: RunContext, tiny:
     record = execute(key, replace(place, commit="second"))
     assert record.state == "done"
     assert [one.commit for one in record.origins] == ["first", "second"]
-    assert {one.code for one in record.origins} == {code_digest("pretrain")}
+    assert {one.code for one in record.origins} == {code_digest()}
 
 
 @pytest.mark.usefixtures("kept_checkpoints")
