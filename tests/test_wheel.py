@@ -14,7 +14,7 @@ from zipfile import ZipFile
 import pytest
 
 import harness
-from harness.planning.site import commit
+from harness.tracking.git_commit import current_commit
 from tests.support import CHECKOUT, FAIR_RAY, copy_declarations, python_path
 
 BUILD = "import sys; from setuptools.build_meta import build_wheel; build_wheel(sys.argv[1])"
@@ -61,7 +61,7 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
     assert files(package, "*.py") == files(source / "harness", "*.py")
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout
     monkeypatch.setattr(harness, "__file__", str(package / "__init__.py"))
-    assert commit() == head.strip()
+    assert current_commit() == head.strip()
 
 
 @pytest.mark.slow

@@ -21,8 +21,9 @@ from harness.core.errors import ConfigError, masked
 from harness.core.from_dict import unknown
 from harness.core.limited_process import room_for, run_limited
 from harness.planning.plan import Plan
-from harness.planning.site import Site, commit, read_site
+from harness.planning.site import Site, read_site
 from harness.tracking import garbage_collection
+from harness.tracking.git_commit import current_commit
 from harness.tracking.results import Live, runs_page, write_results_file
 from harness.tracking.store import ARTIFACTS, Store, Stored, StoreError
 from harness.tracking.sync import sync, sync_cached
@@ -65,7 +66,7 @@ def import_encoder(file: Path, name: str) -> int:
 def _import_encoder(file: Path, name: str) -> int:
     from harness.interop import exchange  # noqa: PLC0415  # imports torch
 
-    return exchange.import_encoder(file, name, read_site().runs, commit(), say)
+    return exchange.import_encoder(file, name, read_site().runs, current_commit(), say)
 
 
 def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
@@ -110,7 +111,7 @@ def export_results(file: Path) -> int:
     _, known = _synced(store, site, plans)
     keys = set().union(*(plan.keys() for plan in plans))
     try:
-        written = write_results_file(file, Live(store, site.runs, known), keys, commit())
+        written = write_results_file(file, Live(store, site.runs, known), keys, current_commit())
     except OSError as error:
         raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
     size = file.stat().st_size / 1e6

@@ -14,10 +14,11 @@ from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user, write_whole
 from harness.core.limited_process import room_for, run_limited
-from harness.planning.site import commit, read_site
+from harness.planning.site import read_site
 from harness.reporting.layouts.protocol_tables import Prepared
 from harness.specs.base import Metric
 from harness.specs.metrics import METRICS
+from harness.tracking.git_commit import current_commit
 from harness.tracking.results import ResultsFile, write_results_file
 
 RESULTS = "results"
@@ -63,8 +64,8 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     results, prepared = live(plan, site), prepared_here(layouts, profile, site, None)
     target = Target(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
     render(request, layouts, expansions, profile, results, {}, prepared, target)
-    write_results_file(out / "results.json.gz", results, plan.keys(), commit())
-    card = results_card((layouts[table] for table in request.tables), profile, commit(), licence)
+    write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
+    card = results_card((layouts[table] for table in request.tables), profile, current_commit(), licence)
     write_whole(out / "README.md", card.encode())
     say(f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz")
 

@@ -23,7 +23,7 @@ from harness.doctor import feeding
 from harness.doctor.feeding import Appetite
 from harness.doctor.runner import Check, examine
 from harness.doctor.storage import Meeting, keeps, visit
-from harness.planning.site import commit
+from harness.tracking.git_commit import current_commit
 
 STORAGE_REMEDY = "check with `stat` whether the storage of the folder responds"
 
@@ -330,7 +330,7 @@ def decoder() -> CheckResult:
 
 def checkout() -> CheckResult:
     """Report the commit that is checked out, and whether any files were changed since."""
-    found, plus, _ = commit().partition("+")
+    found, plus, _ = current_commit().partition("+")
     if found == "unknown":
         remedy = "run from a clone of the repository, with git installed"
         return warn("checkout", "the commit is unknown, so results cannot be traced to it", remedy)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-import harness
 from harness.config.site_settings import Setting, data_folder, experiments_folder, home_folder, settings
 from harness.core.errors import ConfigError
 from harness.execution.context import online_classifier, online_knn
@@ -135,31 +133,3 @@ def _part(setting: Setting | None) -> float | None:
     if not SMALLEST_PART <= part <= 1:
         raise setting.error(f"must be a number from {SMALLEST_PART} to 1, such as 0.5 for two runs on each GPU")
     return part
-
-
-def commit() -> str:
-    """Return the commit of the imported code; if files were changed since, "+changes" is added.
-
-    If the code neither is in a checkout nor was installed from one, return HARNESS_COMMIT, or "unknown" if it is not
-    set.
-    """
-    package = Path(harness.__file__).resolve().parent
-    installed_from = package / "commit.txt"  # written by setup.py
-    found = installed_from.read_text() if installed_from.exists() else _checked_out(package.parent)
-    return found or os.environ.get("HARNESS_COMMIT") or "unknown"  # container images contain no checkout
-
-
-def _checked_out(root: Path) -> str:
-    """Return the commit of the repository that contains this folder, or an empty text if there is none."""
-    checkout = next((one for one in (root, *root.parents) if (one / ".git").exists()), root)
-    # The checkout may belong to another user, as in a container. Git refuses to read another user's repository,
-    # except if --git-dir names the repository. Git before 2.38 ignores the option `-c safe.directory`.
-    git = ["git", f"--git-dir={checkout / '.git'}", f"--work-tree={checkout}"]
-    try:
-        head, changed = (
-            subprocess.run([*git, *words], cwd=root, capture_output=True, text=True, check=True).stdout.strip()
-            for words in (["rev-parse", "HEAD"], ["status", "--porcelain", "--untracked-files=no"])
-        )
-    except (subprocess.CalledProcessError, FileNotFoundError):
-        return ""
-    return head + ("+changes" if changed else "")

@@ -20,7 +20,7 @@ from harness.execution.context import RunContext
 from harness.planning.machines import Gpus, gpus_of
 from harness.planning.plan import Plan, Planned, Status, status
 from harness.planning.progress import LiveView
-from harness.planning.site import Site, commit
+from harness.planning.site import Site
 from harness.scheduling.ray_cluster import (
     LOST_SECONDS,
     HeadWatchdog,
@@ -35,6 +35,7 @@ from harness.scheduling.ray_cluster import (
 from harness.specs.base import subject_of
 from harness.tracking.attempt import reclaim
 from harness.tracking.garbage_collection import delete_features
+from harness.tracking.git_commit import current_commit
 from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.record import Runs, write_spec
 
@@ -203,7 +204,7 @@ def _context(site: Site) -> RunContext:
     return RunContext(
         runs=str(site.runs.path),
         data=str(site.data),
-        commit=commit(),
+        commit=current_commit(),
         online_classifier=site.online_classifier,
         online_knn=site.online_knn,
         scratch=site.scratch,

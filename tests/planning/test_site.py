@@ -20,7 +20,7 @@ from harness.cli import main
 from harness.config.declarations import project_root
 from harness.config.site_settings import VARIABLES, settings
 from harness.core.errors import ConfigError
-from harness.planning.site import check_built, commit, read_site
+from harness.planning.site import check_built, read_site
 
 HOME = Path("/somewhere")
 VALUES: dict[str, st.SearchStrategy[Any]] = {
@@ -224,12 +224,3 @@ def test_a_home_that_the_user_may_not_read(tmp_path: Path, monkeypatch: pytest.M
     problem = pytest.raises(ConfigError, match=f"{theirs} cannot be opened by this user; name another folder")
     with variables(HARNESS_HOME=str(tmp_path / named)), problem:
         read_site()
-
-
-def test_the_commit_of_a_checkout_of_another_user(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the commit is found in a checkout owned by another user, as in a container."""
-    monkeypatch.delenv("HARNESS_COMMIT", raising=False)
-    named = commit()
-    assert named != "unknown"
-    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
-    assert commit() == named
