@@ -1,7 +1,36 @@
 """Commands that manage site settings, datasets, imported encoders and stored runs, and fill and show MLflow."""
 
 from __future__ import annotations
-
+from collections.abc import Sequence
+from harness.commands.report import open_store
+from harness.commands.request import addressed_run
+from harness.commands.request import all_plans
+from harness.commands.request import with_seed
+from harness.commands.screen import say
+from harness.commands.screen import warn
+from harness.config.site_settings import VARIABLES
+from harness.config.site_settings import settings
+from harness.core.errors import ConfigError
+from harness.core.errors import masked
+from harness.core.from_dict import unknown
+from harness.core.limited_process import room_for
+from harness.core.limited_process import run_limited
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.planning.site import read_site
+from harness.tracking import garbage_collection
+from harness.tracking.git_commit import current_commit
+from harness.tracking.results import Live
+from harness.tracking.results import runs_page
+from harness.tracking.results import write_results_file
+from harness.tracking.store import ARTIFACTS
+from harness.tracking.store import Store
+from harness.tracking.store import StoreError
+from harness.tracking.store import Stored
+from harness.tracking.sync import sync
+from harness.tracking.sync import sync_cached
+from pathlib import Path
+from typing import Any
 import os
 import signal
 import socket
@@ -9,24 +38,6 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
-from pathlib import Path
-from typing import Any
-
-from harness.commands.report import open_store
-from harness.commands.request import addressed_run, all_plans, with_seed
-from harness.commands.screen import say, warn
-from harness.config.site_settings import VARIABLES, settings
-from harness.core.errors import ConfigError, masked
-from harness.core.from_dict import unknown
-from harness.core.limited_process import room_for, run_limited
-from harness.planning.plan import Plan
-from harness.planning.site import Site, read_site
-from harness.tracking import garbage_collection
-from harness.tracking.git_commit import current_commit
-from harness.tracking.results import Live, runs_page, write_results_file
-from harness.tracking.store import ARTIFACTS, Store, Stored, StoreError
-from harness.tracking.sync import sync, sync_cached
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, because the web interface has no password
 
@@ -58,24 +69,24 @@ def prepare(dataset: str | None, **options: Any) -> int:
 
 def import_encoder(file: Path, name: str) -> int:
     """Store an encoder from another project as a finished run."""
-    # import checkpoint_exchange before memory is limited, so that torch's own memory does not count towards the limit
-    module = "harness.interop.exchange"
+    # import the module before memory is limited, so that torch's own memory does not count towards the limit
+    module = "harness.interop.importing"
     return run_limited(_import_encoder, file, name, room=room_for(file), files=file, preload=module)
 
 
 def _import_encoder(file: Path, name: str) -> int:
-    from harness.interop import exchange  # noqa: PLC0415  # imports torch
+    from harness.interop import importing  # noqa: PLC0415  # imports torch
 
-    return exchange.import_encoder(file, name, read_site().runs, current_commit(), say)
+    return importing.import_encoder(file, name, read_site().runs, current_commit(), say)
 
 
 def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
     """Write the encoder of a run to a file for use in other projects."""
-    from harness.interop import exchange  # noqa: PLC0415  # imports torch
+    from harness.interop import exporting  # noqa: PLC0415  # imports torch
 
     site = read_site()
     key = addressed_run(with_seed(address, seed), profile, site.runs)
-    return exchange.export_encoder(key, form, out, site.runs, say)
+    return exporting.export_encoder(key, form, out, site.runs, say)
 
 
 def sync_all(rebuild: bool, verify: bool) -> int:

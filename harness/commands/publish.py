@@ -38,7 +38,7 @@ def publish(what: str, profile: str, licence: str, out: Path) -> int:
 
 
 def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> None:
-    from harness.interop import exchange as checkpoint_exchange  # noqa: PLC0415  # imports torch
+    from harness.interop import exporting  # noqa: PLC0415  # imports torch
     from harness.reporting.cards import model_card  # noqa: PLC0415  # imports jinja2
 
     (chosen, *_) = addressed_cell(address, profile).members
@@ -49,7 +49,7 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     cell = replace(cell, members=tuple(members.values()))
     site = read_site()
     results = as_synced(plan_of([cell], profile, site, measured=False), site)
-    facts, libraries = checkpoint_exchange.publish_encoder(chosen.subject_key, out, site.runs)
+    facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)
     write_whole(out / "README.md", model_card(cell, chosen, results, facts, libraries, licence).encode())
     say(f"{shown(out)}: README.md shows how to load the encoder")
 

@@ -20,8 +20,8 @@ from harness.data.augmentation.random_params import Draws, centre_whole
 from harness.data.loading.batch import Integers, labels_of
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import Dataset
-from harness.interop.torch_files import tensors_sha256
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import tensors_sha256
 from harness.training.distributed import Ranks, from_rank_0, world_and_rank
 from harness.training.loop import Diverged
 

@@ -19,11 +19,11 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import held_out
-from harness.interop.torch_files import load_tensors, save_tensors
 from harness.methods.supervised import flags_loss, supervised_loss
 from harness.models import norm
 from harness.models.byol_networks import Classifier
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import load_tensors, save_tensors
 from harness.specs.datasets import DATASETS, RecordType
 from harness.training import invariants
 from harness.training.batches import Feed, TrainingBatch

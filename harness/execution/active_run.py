@@ -22,9 +22,10 @@ from harness.evaluation.seal import ScoredTask, Scores, Seal
 from harness.execution.context import RunContext
 from harness.execution.local_copies import dataset_of
 from harness.execution.run_observer import RehearsalObserver, RunObserver, unguarded
-from harness.interop.infer_architecture import Conventions, build
-from harness.interop.torch_files import load_tensors
+from harness.interop.conventions import Conventions
+from harness.interop.infer_architecture import build
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import load_tensors
 from harness.specs.base import Run, Subject, subject_of
 from harness.specs.pretraining import Imported
 from harness.specs.run_key import plain

@@ -1,1 +1,1 @@
-"""Import checkpoints from other projects: read their files, and find out the architecture of the encoder."""
+"""Exchange encoders with other projects: import their checkpoints, and export ours."""

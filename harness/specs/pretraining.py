@@ -392,7 +392,7 @@ class Imported(Subject):
     Attributes:
         encoder: the name of one of our encoders, or a text that describes the layers of another encoder.
         padding, inputs: how convolutions pad images, and how pixels are scaled; see
-            harness.interop.infer_architecture.
+            harness.interop.conventions.
 
     """
 

@@ -12,8 +12,8 @@ from typing import Any, BinaryIO
 import torch
 
 from harness.core.file_io import write_durably
-from harness.interop.torch_files import save_tensors
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import save_tensors
 
 KEPT = 2
 # loading a checkpoint raises one of these errors if the file is damaged, cut off, empty, or filled with zeros

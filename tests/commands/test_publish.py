@@ -17,8 +17,8 @@ from torch import nn
 from harness.cli import main
 from harness.config.expand import expand
 from harness.execution.active_run import load_encoder
-from harness.interop.torch_files import save_tensors
 from harness.models.resnet import ResNet
+from harness.models.tensor_files import save_tensors
 from harness.tracking.record import Record, Runs, write_spec
 from harness.tracking.results import ResultsFile
 from harness.tracking.store import MemoryStore

@@ -16,7 +16,7 @@ from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.interop.exchange import export_encoder
+from harness.interop.exporting import export_encoder
 from harness.models.resnet import ResNet
 from harness.planning.site import Site
 from harness.specs.base import Spec

@@ -11,16 +11,10 @@ import torch
 from torch import Tensor
 from torchvision.transforms.v2 import functional as F
 
-from harness.interop.infer_architecture import (
-    DEEPMIND,
-    SIMCLR,
-    TORCH,
-    Conventions,
-    MismatchError,
-    build,
-    fit,
-)
-from harness.interop.simclr import Checkpoint, CheckpointError, read_simclr, torchvision_names
+from harness.interop.conventions import DEEPMIND, SIMCLR, TORCH, Conventions
+from harness.interop.infer_architecture import MismatchError, build, fit
+from harness.interop.simclr import read_simclr, torchvision_names
+from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from tests.support import GOLDEN_FOLDER

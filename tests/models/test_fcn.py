@@ -9,7 +9,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.interop.infer_architecture import DEEPMIND, build
+from harness.interop.conventions import DEEPMIND
+from harness.interop.infer_architecture import build
 from harness.models.pixel_networks import FCN, dilate
 from harness.models.resnet import ResNet
 

@@ -117,7 +117,7 @@ def encoder(file: str, folder: Path) -> None:
 
 
 def imported(file: str, folder: Path) -> None:
-    from harness.interop.exchange import import_encoder  # noqa: PLC0415  # imports torch
+    from harness.interop.importing import import_encoder  # noqa: PLC0415  # imports torch
     from harness.planning.site import Site  # noqa: PLC0415
 
     with tempfile.TemporaryDirectory() as checkout:

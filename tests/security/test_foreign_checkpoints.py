@@ -11,7 +11,7 @@ import pytest
 import torch
 
 from harness.interop.infer_architecture import MismatchError, fit
-from harness.interop.simclr import Checkpoint, CheckpointError, masked_crc32c
+from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError, masked_crc32c
 
 MAGIC = (0xDB4775248B80FB57).to_bytes(8, "little")
 

@@ -1,74 +1,30 @@
-"""Import encoders from other projects as finished runs, and export trained encoders to files."""
+"""Export the encoder of a run to files that other projects can load."""
 
 from __future__ import annotations
 
-import hashlib
 import json
-import re
-import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 import torch
-import yaml
 from safetensors.torch import save
 from torch import Tensor
 
-from harness.config.declarations import folder_of_kind
-from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_durably
 from harness.data.augmentation.random_params import CENTRE
-from harness.interop.deepmind_pickle import read_haiku
-from harness.interop.infer_architecture import DEEPMIND, SIMCLR, TORCH, Conventions, MismatchError, fit
-from harness.interop.simclr import Checkpoint, is_checkpoint, read_simclr
-from harness.interop.torch_files import (
-    load_tensors,
-    read_safetensors,
-    read_torch,
-    save_tensors,
-    tensors_sha256,
-)
+from harness.interop.conventions import TORCH, Conventions
+from harness.models.tensor_files import load_tensors
 from harness.specs.base import Spec, Subject, subject_of
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import Imported, Pretrain
-from harness.specs.run_key import plain, run_key
-from harness.tracking.record import Record, Runs, read_spec, write_spec
+from harness.specs.run_key import plain
+from harness.tracking.record import Runs, read_spec
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 KNOWN = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
-
-
-def import_encoder(file: Path, name: str, runs: Runs, commit: str, say: Callable[[str], None]) -> int:
-    """Store the encoder in `file` as a finished run, and describe it in experiments/imported/<name>.yaml.
-
-    For a TensorFlow checkpoint, `file` is the path of its index file, with or without `.index`, or the folder of the
-    checkpoint. `commit` is the commit of the harness, which the record of the run names.
-    """
-    if not _NAME.fullmatch(name):
-        raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
-    tensors, conventions, source = _read_bundle(file) if is_checkpoint(file) else _read(file)
-    try:
-        encoder, width, state = fit(tensors)
-    except MismatchError as error:
-        raise ConfigError(f"{file}: {error}") from None
-    spec = Imported(
-        kind="imported",
-        encoder=encoder,
-        width=width,
-        padding=conventions.padding,
-        tensors_sha256=tensors_sha256(state),
-        inputs=conventions.inputs,
-    )
-    described = _describe(name, spec, source)
-    _keep(spec, state, source, runs, commit)
-    shown = f"{encoder} of width {width}, {conventions}"
-    say(f"{shown}, from {source['origin']}: {runs.folder(run_key(spec))}")
-    say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
-    return 0
 
 
 def export_encoder(key: str, form: str, out: Path | None, runs: Runs, say: Callable[[str], None]) -> int:
@@ -176,67 +132,6 @@ def write_safetensors(path: Path, tensors: dict[str, Tensor], facts: Mapping[str
     write_file(path, lambda file: file.write(save(tensors, {"format": "pt", **told})))
 
 
-def _read(file: Path) -> tuple[dict[str, Tensor], Conventions, dict[str, str]]:
-    """Read a checkpoint; return its tensors, how its encoder scales and pads images, and facts about the file.
-
-    The tensors have the same names as in torchvision.
-    """
-    sha256 = _sha256([file])
-    if file.suffix in (".pkl", ".pickle"):
-        return read_haiku(file), DEEPMIND, {"file": file.name, "origin": "haiku", "sha256": sha256}
-    if file.suffix in (".pth", ".pt", ".bin"):
-        return read_torch(file), TORCH, {"file": file.name, "origin": "torch", "sha256": sha256}
-    if file.suffix == ".safetensors":
-        return *read_safetensors(file), {"file": file.name, "origin": "safetensors", "sha256": sha256}
-    known = ".pkl (DeepMind's BYOL checkpoints), .index (SimCLR checkpoints), .pth, .pt, .bin or .safetensors"
-    raise ConfigError(f"{file}: must end in {known}")
-
-
-def _read_bundle(path: Path) -> tuple[dict[str, Tensor], Conventions, dict[str, str]]:
-    """Read a TensorFlow checkpoint, which consists of several files.
-
-    Like `_read`, return the tensors, how the encoder scales and pads images, and facts about the files.
-    """
-    checkpoint = Checkpoint(path)
-    tensors = read_simclr(checkpoint)
-    source = {"file": checkpoint.index.name, "origin": "tensorflow", "sha256": _sha256(checkpoint.files())}
-    return tensors, SIMCLR, source
-
-
-def _describe(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
-    """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
-    path = folder_of_kind("imported") / f"{name}.yaml"
-    own = {key: value for key, value in plain(spec).items() if key != "kind"}
-    if path.exists():
-        known = read_yaml(path).data
-        if {key: known.get(key) for key in own} != own:
-            raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
-        return path
-    path.parent.mkdir(parents=True, exist_ok=True)
-    heading = (
-        f"# An imported encoder: run {run_key(spec)}. If it is missing, import the source again with `harness import`."
-    )
-    text = heading + "\n" + yaml.safe_dump({**own, "source": dict(source)}, sort_keys=False)
-    write_durably(path, lambda file: file.write(text.encode()))
-    return path
-
-
-def _keep(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs, commit: str) -> None:
-    started = time.time()
-    key = write_spec(runs, spec)
-    save_tensors(runs.folder(key) / "encoder.safetensors", state)
-    record = Record(
-        key=key,
-        kind=spec.kind,
-        state="running",
-        spec=plain(spec),
-        commit=commit,
-        environment={"imported": dict(source)},
-        started_unix_s=started,
-    )
-    runs.write(record.ended("done", time.time()))
-
-
 def write_file(path: Path, write: Callable[..., object]) -> None:
     """Write a file that the user has named by calling `write(file)`; raise ConfigError if this is impossible."""
     try:
@@ -244,15 +139,3 @@ def write_file(path: Path, write: Callable[..., object]) -> None:
         write_durably(path, write)
     except OSError as error:
         raise ConfigError(f"{path} cannot be written ({error.strerror}); name another file with --out") from None
-
-
-def _sha256(files: Iterable[Path]) -> str:
-    """Return a single SHA-256 hash of the contents of all files."""
-    digest = hashlib.sha256()
-    for file in files:
-        try:
-            with file.open("rb") as opened:
-                hashlib.file_digest(opened, lambda: digest)
-        except OSError as error:
-            raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
-    return digest.hexdigest()

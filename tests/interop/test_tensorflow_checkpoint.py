@@ -22,7 +22,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays
 
-from harness.interop.simclr import Checkpoint, CheckpointError, is_checkpoint, masked_crc32c
+from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError, is_checkpoint, masked_crc32c
 from tests.support import GOLDEN_FOLDER
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"

@@ -1,0 +1,98 @@
+"""Make an imported encoder scale and pad images as it did in its own project.
+
+These conventions cannot be seen from the weights of an encoder.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from harness.models.resnet import ResNet
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+
+
+def pad_same(encoder: nn.Module) -> None:
+    """Make strided convolutions and max-pools pad their inputs like TensorFlow's option SAME; weights do not change.
+
+    For a stride of 1 and an odd kernel, torch and SAME pad in the same way. For a 3x3 kernel of stride 2 and an even
+    image side, SAME pads only on the right and at the bottom, but torch pads all sides, which shifts the result by one
+    pixel.
+    """
+    for layer in encoder.modules():
+        if isinstance(layer, nn.Conv2d | nn.MaxPool2d) and _first(layer.stride) > 1 and _first(layer.kernel_size) > 1:
+            layer.padding = (0, 0)
+            layer.register_forward_pre_hook(_pad)
+
+
+def _pad(layer: nn.Module, inputs: tuple[Tensor]) -> Tensor:
+    """Add zeros around the input, so that the output has a side length of ceil(side / stride).
+
+    If an odd number of rows or columns is added, the bottom or right side gets one more than the opposite side. Zeros
+    are also correct for max-pools, because their inputs come from a ReLU and are never negative.
+    """
+    (x,) = inputs
+    # compute the padding for every input, because `pixel_networks.dilate` may change the layer's stride and dilation
+    kernel, stride = 1 + _first(layer.dilation) * (_first(layer.kernel_size) - 1), _first(layer.stride)
+    top, bottom = _sides(x.shape[-2], kernel, stride)
+    left, right = _sides(x.shape[-1], kernel, stride)
+    return F.pad(x, (left, right, top, bottom))
+
+
+def _sides(side: int, kernel: int, stride: int) -> tuple[int, int]:
+    windows = -(-side // stride)
+    missing = max((windows - 1) * stride + kernel - side, 0)
+    return missing // 2, missing - missing // 2
+
+
+def _first(value: Any) -> int:
+    """Return the side of a square kernel or stride; torch stores one number for pools and two for convolutions."""
+    return int(value[0] if isinstance(value, tuple) else value)
+
+
+Padding = Literal["torch", "same", "same_pool"]
+Inputs = Literal["normalised", "unit"]
+
+
+@dataclass(frozen=True)
+class Conventions:
+    """How an encoder expects images to be scaled, and how its layers pad their inputs.
+
+    Attributes:
+        padding: How strided convolutions and max-pools pad: symmetrically, as in torch, or like TensorFlow's SAME (the
+            encoders of DeepMind's BYOL), or like SAME only in max-pools (SimCLR).
+        inputs: `normalised` for images from which ImageNet's mean was subtracted and which were divided by its standard
+            deviation, or `unit` for values from 0 to 1 (SimCLR).
+
+    """
+
+    padding: Padding = "torch"
+    inputs: Inputs = "normalised"
+
+    def __str__(self) -> str:
+        return f"{self.padding} padding and {self.inputs} inputs"
+
+    def adopt(self, encoder: ResNet) -> None:
+        """Make `encoder` pad and scale normalised images by these conventions, without changing its weights."""
+        if self.inputs == "unit":
+            # undo the normalisation before padding, because encoders for values from 0 to 1 expect a black border
+            encoder.conv1.register_forward_pre_hook(_unit)
+        if self.padding == "same":
+            pad_same(encoder)
+        elif self.padding == "same_pool":
+            pad_same(encoder.pool)
+
+
+TORCH = Conventions()
+DEEPMIND = Conventions(padding="same")
+SIMCLR = Conventions(padding="same_pool", inputs="unit")
+
+
+def _unit(_conv: nn.Module, inputs: tuple[Tensor]) -> Tensor:
+    """Undo the normalisation of the images: x * std + mean."""
+    (x,) = inputs
+    mean, std = (x.new_tensor(values)[:, None, None] for values in (IMAGENET_MEAN, IMAGENET_STD))
+    return x * std + mean

@@ -1,0 +1,47 @@
+"""Save tensors to safetensors files with their hash, which is verified when they are loaded."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from pathlib import Path
+
+import numpy as np
+from safetensors import SafetensorError, safe_open
+from safetensors.torch import save
+from torch import Tensor
+
+from harness.core.errors import DataError
+from harness.core.file_io import write_durably
+
+
+def save_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:
+    """Write tensors to a safetensors file, with a hash by which `load_tensors` detects damage."""
+    kept = {name: tensor.contiguous() for name, tensor in tensors.items()}
+    write_durably(path, lambda file: file.write(save(kept, {"sha256": tensors_sha256(kept)})))
+
+
+def load_tensors(path: Path, remedy: str, sha256: str | None = None) -> dict[str, Tensor]:
+    """Return the tensors in a file written by `save_tensors`; if the file is damaged, raise DataError with `remedy`.
+
+    The hash of the tensors must equal `sha256` or, without this argument, the hash in the file. Files written by
+    earlier versions of the harness contain no hash, and are checked only if `sha256` is given.
+    """
+    try:
+        with safe_open(path, "pt") as file:
+            tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
+            wanted = sha256 or (file.metadata() or {}).get("sha256")
+    except SafetensorError as error:
+        raise DataError(f"{path} is damaged ({error})", remedy) from None
+    if wanted is not None and wanted != tensors_sha256(tensors):
+        raise DataError(f"{path} has changed since it was written", remedy)
+    return tensors
+
+
+def tensors_sha256(tensors: Mapping[str, Tensor]) -> str:
+    """Return a hash of the tensors' names, shapes and float32 values; it does not depend on file format or device."""
+    digest = hashlib.sha256()
+    for name in sorted(tensors):
+        digest.update(f"{name}{list(tensors[name].shape)}".encode())
+        digest.update(np.ascontiguousarray(tensors[name].cpu().numpy(), dtype="<f4").data)
+    return digest.hexdigest()

@@ -1,0 +1,51 @@
+"""Define fixtures that import and export encoders in an empty checkout."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import yaml
+
+from harness.core.from_dict import structure
+from harness.interop.exporting import export_encoder
+from harness.interop.importing import import_encoder
+from harness.planning.site import Site
+from harness.specs.pretraining import Imported
+from harness.specs.run_key import run_key
+from harness.tracking.record import Runs
+
+
+@pytest.fixture
+def here(runs: Runs, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    """Return the settings for a checkout that has no tables and no imported encoders."""
+    (tmp_path / "checkout" / "experiments" / "recipes").mkdir(parents=True)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
+    monkeypatch.chdir(tmp_path)
+    return Site(home=runs.path.parent, data=data, tracking_uri="")
+
+
+@pytest.fixture
+def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
+    """Return a function that imports a file and returns the run's key and the printed messages."""
+
+    def run(file: Path, name: str = "theirs") -> tuple[str, list[str]]:
+        said: list[str] = []
+        assert import_encoder(file, name, here.runs, "unknown", said.append) == 0
+        described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
+        described.pop("source")
+        return run_key(structure(Imported, {"kind": "imported", **described})), said
+
+    return run
+
+
+@pytest.fixture
+def exported(here: Site) -> Callable[..., Path]:
+    """Return a function that exports a run to a file."""
+
+    def run(key: str, form: str, out: Path) -> Path:
+        assert export_encoder(key, form, out, here.runs, lambda _: None) == 0
+        return out
+
+    return run

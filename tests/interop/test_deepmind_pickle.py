@@ -1,0 +1,153 @@
+"""Check that DeepMind's checkpoints give the outputs of its code, and that other pickles are refused."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+from collections import namedtuple
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from torch import Tensor
+
+from harness.interop.conventions import DEEPMIND
+from harness.interop.deepmind_pickle import HaikuError, read_haiku, torchvision_names
+from harness.interop.infer_architecture import build, fit
+from harness.models.byol_networks import MLP
+from tests.support import GOLDEN_FOLDER
+
+CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"
+RELEASED = {"tiny": "basic-64-1x8-1x8-1x8-1x8", "small": "bottleneck-64-2x4-2x8-2x16-2x32"}
+
+
+def agree(got: Tensor, want: np.ndarray) -> None:
+    torch.testing.assert_close(got, torch.from_numpy(want), rtol=1e-4, atol=1e-4)
+
+
+@pytest.mark.parametrize("size", list(RELEASED))
+def test_released_checkpoints_give_the_released_outputs(size: str) -> None:
+    """Check that encoder, projector and predictor give the outputs of DeepMind's code to 1e-4."""
+    encoder, width, state = fit(read_haiku(CHECKPOINTS / f"byol_{size}_checkpoint.pkl"))
+    assert (encoder, width) == (RELEASED[size], 1)
+    net = build(encoder, width, DEEPMIND).eval()
+    net.load_state_dict(state)
+    truth = np.load(CHECKPOINTS / f"byol_{size}_checkpoint_io.npz")
+    images = torch.from_numpy(truth["inputs_nhwc"]).permute(0, 3, 1, 2)
+    with torch.no_grad():
+        embedding = net(images)
+        agree(embedding, truth["embedding"])
+        symmetric = build(encoder, width).eval()
+        symmetric.load_state_dict(state)
+        assert (symmetric(images) - embedding).abs().max() > 0.01, "the reference cannot tell the two paddings apart"
+        projection = head("projector", size, embedding.shape[1])(embedding)
+        agree(projection, truth["projection"])
+        agree(head("predictor", size, projection.shape[1])(projection), truth["prediction"])
+
+
+def head(name: str, size: str, inputs: int) -> MLP:
+    """Return the projector or predictor of DeepMind's release as a module of this project."""
+
+    class Trusting(pickle.Unpickler):
+        """Unpickler for a trusted file, independent of the package's own reader."""
+
+        def find_class(self, module: str, name: str) -> Any:
+            stand_ins = {
+                "_create_array": lambda make, arguments, state, _: [a := make(*arguments), a.__setstate__(state)][0],
+                "_create_namedtuple": lambda name, fields, *_: namedtuple(name, fields),
+                "FlatMapping": dict,
+            }
+            return stand_ins.get(name) or super().find_class(module, name)
+
+    with (CHECKPOINTS / f"byol_{size}_checkpoint.pkl").open("rb") as file:
+        online = Trusting(file).load()["experiment_state"]
+    parameters, state = online.online_params, online.online_state
+    first, norm, last = (parameters[f"{name}/{part}"] for part in ("linear", "batch_norm", "linear_1"))
+    averages = [state[f"{name}/batch_norm/~/{part}_ema"]["average"] for part in ("mean", "var")]
+    values = [first["w"].T, first["b"], norm["scale"], norm["offset"], *averages, last["w"].T]
+    names = ["0.weight", "0.bias", "1.weight", "1.bias", "1.running_mean", "1.running_var", "3.weight"]
+    mlp = MLP(inputs, (len(first["b"]), last["w"].shape[1])).eval()
+    arrays = [value if value.ndim == 2 and len(value) > 1 else value.ravel() for value in values]
+    mlp.load_state_dict({f"layers.{n}": torch.from_numpy(a.copy()) for n, a in zip(names, arrays, strict=True)})
+    return mlp
+
+
+def test_every_tensor_of_the_released_resnet_50_is_mapped() -> None:
+    """Check that the modules of the released ResNet-50 checkpoint give all tensors of our ResNet-50, and no others."""
+    tree = json.loads((CHECKPOINTS / "resnet50_checkpoint_tree.json").read_text())
+    parameters, state = (
+        {module: {name: np.zeros(shape, "f4") for name, shape in leaves.items()} for module, leaves in half.items()}
+        for half in (tree["params"], tree["state"])
+    )
+    assert fit(torchvision_names(parameters, state))[:2] == ("resnet50", 1)
+
+
+class Asks:
+    """An object whose pickle calls a function when it is loaded."""
+
+    def __init__(self, function: Any, *arguments: Any) -> None:
+        self.call = function, arguments
+
+    def __reduce__(self) -> Any:
+        return self.call
+
+
+@pytest.mark.parametrize("protocol", [0, 2, 4])
+@pytest.mark.parametrize("function", [os.system, eval, getattr, print, np.load])
+def test_a_pickle_that_calls_a_function_is_refused(function: Any, protocol: int, tmp_path: Path) -> None:
+    """Check that a pickle that calls a function is refused before the call, and that the error names the function."""
+    path = tmp_path / "evil.pkl"
+    path.write_bytes(pickle.dumps({"experiment_state": Asks(function, f"touch {tmp_path}/ran")}, protocol))
+    with pytest.raises(HaikuError, match=rf"evil\.pkl asks for \w+\.{function.__name__},.*refused"):
+        read_haiku(path)
+    assert not (tmp_path / "ran").exists()
+
+
+def test_a_pickle_can_only_create_our_own_types() -> None:
+    """Check that a pickle can only call functions that this project defines for reading pickles."""
+    from harness.core import restricted_pickle  # noqa: PLC0415  # only used here
+    from harness.interop import deepmind_pickle  # noqa: PLC0415  # only used here
+
+    makers = {named.make.__module__ for named in deepmind_pickle._ADMITTED.values()}
+    assert makers == {deepmind_pickle.__name__, restricted_pickle.__name__}
+
+
+def test_damaged_pickles(tmp_path: Path) -> None:
+    """Check that truncated, empty and unrelated files give a one-sentence error."""
+    whole = (CHECKPOINTS / "byol_tiny_checkpoint.pkl").read_bytes()
+    path = tmp_path / "broken.pkl"
+    for size in (0, 1, 30, 1000, 100_000, len(whole) - 1):
+        path.write_bytes(whole[:size])
+        with pytest.raises(HaikuError, match=r"broken\.pkl is cut off or not a pickle"):
+            read_haiku(path)
+    path.write_bytes(b"version https://git-lfs.github.com/spec/v1\n")
+    with pytest.raises(HaikuError, match="cut off or not a pickle"):
+        read_haiku(path)
+    path.write_bytes(pickle.dumps({"params": {}}))
+    with pytest.raises(HaikuError, match="holds no experiment_state with online_params"):
+        read_haiku(path)
+
+
+@pytest.mark.parametrize(
+    ("parameters", "message"),
+    [
+        ({"mlp/~/linear": {"w": np.zeros((2, 2), "f4")}}, "module mlp/~/linear does not belong to a ResNet"),
+        ({"net/~/initial_conv": {"b": np.zeros(2, "f4")}}, "net/~/initial_conv has no w"),
+        ({"net/~/initial_conv": {"w": np.zeros((2, 2), "f4")}}, "w has 2 dimensions, not 4"),
+        ({"net/~/initial_conv": {"w": np.zeros((2, 2, 2, 2), "i4")}}, "an array has the wrong type"),
+        ({"net/~/initial_conv": {"w": "weights"}}, "dimensions"),
+        ({"net/~/initial_conv": ["w"]}, "holds no ResNet"),
+        (["net/~/initial_conv"], "holds no ResNet"),
+        (None, "holds no ResNet"),
+    ],
+)
+def test_checkpoints_of_other_networks(parameters: Any, message: str, tmp_path: Path) -> None:
+    """Check that checkpoints of other networks give a one-sentence error."""
+    path = tmp_path / "broken.pkl"
+    state = {"online_params": parameters, "online_state": {}}
+    path.write_bytes(pickle.dumps({"experiment_state": state}, protocol=4))
+    with pytest.raises(HaikuError, match=message):
+        read_haiku(path)

@@ -1,0 +1,116 @@
+"""Check the export of encoders to files that other libraries load."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+import torchvision
+from safetensors import safe_open
+from safetensors.torch import load_file, save_file
+from torch import nn
+
+from harness.core.errors import ConfigError
+from harness.interop.exporting import export_encoder
+from harness.models.resnet import ResNet
+from harness.planning.site import Site
+from harness.specs.base import spec_from
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import run_key
+from harness.tracking.attempt import Attempt
+from harness.tracking.record import Runs, write_spec
+from tests.support import GOLDEN_FOLDER
+
+GOLDEN = GOLDEN_FOLDER / "checkpoints"
+Tiny = tuple[Pretrain, Linear]
+
+
+def silent(_: str) -> None:
+    """Accept a message without printing it."""
+
+
+@pytest.mark.parametrize("form", ["torchvision", "timm"])
+def test_an_export_loads_into_torchvision(
+    form: str, imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
+) -> None:
+    """Check that torchvision loads an exported encoder and computes the same features.
+
+    A JSON file beside the export must say how to prepare images.
+    """
+    ours = ResNet("resnet18").eval()
+    with torch.no_grad():
+        for name, buffer in ours.named_buffers():
+            buffer.uniform_(0.5, 1.5) if name.endswith("var") else buffer.normal_()
+    torch.save(ours.state_dict(), tmp_path / "ours.pth")
+    path = exported(imported(tmp_path / "ours.pth")[0], form, tmp_path / "new" / "out.pth")
+    theirs = torchvision.models.resnet18().eval()
+    facts = json.loads((path.parent / "out.pth.json").read_text())
+    assert (facts["encoder"], facts["mean"], facts["channels"]) == ("resnet18", list(IMAGENET_MEAN), "RGB")
+    problems = theirs.load_state_dict(torch.load(path, weights_only=True), strict=False)
+    assert (problems.missing_keys, problems.unexpected_keys) == (["fc.weight", "fc.bias"], [])
+    theirs.fc = nn.Identity()
+    x = torch.randn(2, 3, 64, 64, dtype=torch.float64)
+    with torch.no_grad():
+        torch.testing.assert_close(theirs.double()(x), ours.double()(x), rtol=1e-10, atol=1e-10)
+
+
+def test_safetensors_export_and_import(
+    imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
+) -> None:
+    """Check that an encoder exported to safetensors and imported again keeps its run key and its kind of padding."""
+    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    path = exported(key, "safetensors", tmp_path / "out.safetensors")
+    with safe_open(path, "pt") as file:
+        facts = file.metadata()
+    assert facts["padding"] == "same"
+    assert facts["key"] == key
+    assert imported(path, "back")[0] == key
+
+
+def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[str], Attempt], here: Site) -> None:
+    """Check that the encoder of a pretraining is exported under its default name in the working directory.
+
+    The metadata of the file must contain the settings of the pretraining, from which its run key can be computed.
+    """
+    key = write_spec(runs, tiny[0])
+    with pytest.raises(ConfigError, match=r"encoder\.safetensors does not exist"):
+        export_encoder(key, "safetensors", None, here.runs, silent)
+    hold(key)
+    state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
+    save_file(state, runs.folder(key) / "encoder.safetensors")
+    export_encoder(key, "safetensors", None, here.runs, silent)
+    with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
+        facts = file.metadata()
+    assert run_key(spec_from(json.loads(facts["spec"]), Pretrain)) == facts["key"] == key
+    assert (facts["image_size"], json.loads(facts["std"])) == (str(tiny[0].data.image_size), list(IMAGENET_STD))
+    back = load_file(f"resnet_tiny-{key}.safetensors")
+    assert set(back) == set(state)
+    assert all(torch.equal(back[name], state[name]) for name in state)
+    with pytest.raises(ConfigError, match=r"is a resnet_tiny of width 1.*, which torchvision has no model for"):
+        export_encoder(key, "torchvision", None, here.runs, silent)
+
+
+def test_runs_that_cannot_be_exported(
+    runs: Runs, tiny: Tiny, here: Site, imported: Callable[..., tuple[str, list[str]]]
+) -> None:
+    """Check that an export is refused if timm or torchvision has no equivalent network, or if there is no encoder."""
+    with pytest.raises(ConfigError, match="there is no run nonsense"):
+        export_encoder("nonsense", "timm", None, here.runs, silent)
+    with pytest.raises(ConfigError, match=f"is an evaluation; export the encoder it measures, {tiny[1].subject}"):
+        export_encoder(write_spec(runs, tiny[1]), "timm", None, here.runs, silent)
+    key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    with pytest.raises(ConfigError, match="same padding and normalised inputs, which timm has no model for"):
+        export_encoder(key, "timm", None, here.runs, silent)
+    with pytest.raises(ConfigError, match="cannot be written"):
+        export_encoder(key, "safetensors", Path("checkout"), here.runs, silent)
+    group = replace(tiny[0], model=replace(tiny[0].model, encoder="resnet18", norm="group"))
+    key = write_spec(runs, group)
+    (runs.folder(key) / "encoder.safetensors").write_bytes(b"")
+    with pytest.raises(ConfigError, match=r"group norm, torch padding .*, which torchvision has no model for"):
+        export_encoder(key, "torchvision", None, here.runs, silent)

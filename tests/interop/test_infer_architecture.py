@@ -1,0 +1,75 @@
+"""Check that the architecture of a ResNet is found from its tensors."""
+
+from __future__ import annotations
+
+import pytest
+import torch
+import torchvision
+from torch import Tensor
+
+from harness.interop.infer_architecture import MismatchError, Shape, build, fit, shape_of
+
+
+@pytest.mark.parametrize(
+    ("encoder", "width"),
+    [("resnet_tiny", 1), ("resnet18_cifar", 1), ("resnet34", 2), ("resnet200", 2), ("resnet50", 4)],
+)
+def test_depth_and_width_are_inferred_from_shapes(encoder: str, width: int) -> None:
+    """Check that depth and width are inferred from the shapes of the tensors."""
+    with torch.device("meta"):
+        tensors = build(encoder, width).state_dict()
+        assert fit(tensors)[:2] == (encoder, width)
+
+
+def test_an_encoder_can_be_built_from_the_text_of_its_shape() -> None:
+    """Check that an encoder without a name can be built from a text such as `basic-16-1x8-2x8-1x32-3x16`."""
+    shape = Shape("basic", 16, ((1, 8), (2, 8), (1, 32), (3, 16)))
+    assert str(shape) == "basic-16-1x8-2x8-1x32-3x16"
+    net = build(str(shape), 1)
+    assert shape_of(net.state_dict()) == shape
+    assert net(torch.randn(2, 3, 33, 33)).shape == (2, net.features)
+    assert net.features == 16
+
+
+def changed(**changes: Tensor | None) -> dict[str, Tensor]:
+    """Return the tensors of a ResNet-18, some of which are replaced or removed."""
+    with torch.device("meta"):
+        tensors = dict(build("resnet18", 1).state_dict())
+    for name, value in changes.items():
+        if value is None:
+            del tensors[name]
+        else:
+            tensors[name] = value
+    return tensors
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"layer2.0.conv2.weight": torch.zeros(128, 4, 3, 3)}, r"layer2\.0\.conv2\.weight: found 128x4x3x3.*128x128x3"),
+        ({"layer4.1.bn2.bias": None}, r"layer4\.1\.bn2\.bias is missing; resnet18 of width 1 needs 512"),
+        ({"bn1.running_var": torch.zeros(64).long()}, r"bn1\.running_var: found 64 of int64.*64 of float32"),
+        (
+            {"layer1.0.se.fc1.weight": torch.zeros(4, 64)},
+            r"layer1\.0\.se\.fc1\.weight: found 4x64; resnet18.*no tensor",
+        ),
+        ({"conv1.weight": None}, r"conv1\.weight is missing; every ResNet"),
+        ({"conv1.weight": torch.zeros(64)}, r"conv1\.weight: found 64; a ResNet needs outputs"),
+        ({"conv1.weight": torch.zeros(64, 3, 5, 5)}, r"conv1\.weight: found 64x3x5x5.*needs 64x3x7x7"),
+        ({"layer1.0.conv1.weight": None}, r"layer1\.0\.conv1\.weight is missing"),
+        ({"layer5.0.conv1.weight": torch.zeros(64, 3, 3, 3)}, r"layer5 is the last of 5 stages; a ResNet has 4"),
+    ],
+)
+def test_the_first_wrong_tensor_is_named(changes: dict[str, Tensor | None], message: str) -> None:
+    """Check that the error names the first wrong tensor, its shape and the required shape."""
+    with pytest.raises(MismatchError, match=message):
+        fit(changed(**changes))
+
+
+def test_wide_and_grouped_resnets_are_refused() -> None:
+    """Check that torchvision's wide and grouped ResNets are refused."""
+    for name, tensor in (("wide_resnet50_2", "layer1.0.conv3.weight"), ("resnext50_32x4d", "layer1.0.conv2.weight")):
+        with torch.device("meta"):
+            state = torchvision.models.get_model(name, weights=None).state_dict()
+        with pytest.raises(MismatchError, match=f"{tensor}: found"):
+            fit(state)

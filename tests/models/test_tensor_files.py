@@ -1,0 +1,41 @@
+"""Check that damaged safetensors files of this project are refused."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+import torch
+from safetensors.torch import save_file
+
+from harness.core.errors import DataError
+from harness.models.tensor_files import load_tensors, save_tensors, tensors_sha256
+
+
+def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
+    """Check that a file with a changed bit is refused, unless its tensors are still read correctly."""
+    tensors, path = {"weight": torch.arange(64.0), "count": torch.tensor(3)}, tmp_path / "encoder.safetensors"
+    save_tensors(path, tensors)
+    whole, refused = path.read_bytes(), 0
+    for place in range(len(whole)):
+        path.write_bytes(whole[:place] + bytes([whole[place] ^ 1 << place % 8]) + whole[place + 1 :])
+        found = None
+        with suppress(DataError):
+            found = load_tensors(path, "")
+        refused += found is None
+        assert found is None or tensors_sha256(found) == tensors_sha256(tensors), f"bit {place % 8} of byte {place}"
+    assert refused >= 64 * 4
+    path.write_bytes(whole[:-1] + b"x")
+    with pytest.raises(DataError, match=r"encoder\.safetensors has changed since it was written; train it again"):
+        load_tensors(path, "train it again")
+
+
+def test_files_without_a_hash(tmp_path: Path) -> None:
+    """Check that a file of an earlier version, which contains no hash, is compared only with a hash from the caller."""
+    tensors, path = {"weight": torch.arange(8.0)}, tmp_path / "encoder.safetensors"
+    save_file(tensors, path)
+    assert torch.equal(load_tensors(path, "")["weight"], tensors["weight"])
+    assert torch.equal(load_tensors(path, "", tensors_sha256(tensors))["weight"], tensors["weight"])
+    with pytest.raises(DataError, match="has changed since it was written"):
+        load_tensors(path, "", "0" * 64)
