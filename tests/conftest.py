@@ -18,7 +18,7 @@ from hypothesis import settings
 
 from harness.config.expand import expand
 from harness.config.members import Expansion
-from harness.data.preparation import inventory
+from harness.data.preparation import prepare_command
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
@@ -189,7 +189,7 @@ def write(runs: Runs) -> Callable[..., Record]:
 @pytest.fixture
 def read_here(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `harness prepare` read files in this process, because a child process would not see patched objects."""
-    monkeypatch.setattr(inventory, "run_limited", lambda work, *arguments, **_: work(*arguments))
+    monkeypatch.setattr(prepare_command, "run_limited", lambda work, *arguments, **_: work(*arguments))
 
 
 @pytest.fixture

@@ -62,9 +62,9 @@ def show_site(key: str | None) -> int:
 
 def prepare(dataset: str | None, **options: Any) -> int:
     """Prepare a dataset, add image lists to it, or check it; if no name is given, list all datasets."""
-    from harness.data.preparation import inventory  # noqa: PLC0415  # imports numpy and dataset readers
+    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports numpy and dataset readers
 
-    return inventory.prepare(dataset, inventory.PrepareOptions(**options), read_site().data, say)
+    return prepare_command.prepare(dataset, prepare_command.PrepareOptions(**options), read_site().data, say)
 
 
 def import_encoder(file: Path, name: str) -> int:

@@ -243,17 +243,17 @@ def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | 
     missing = plan.missing if plan else ()
     if not (counted or missing):
         return Prepared()
-    from harness.data.preparation import inventory as datasets  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.catalogue import prepare_command  # noqa: PLC0415  # imports numpy
+    from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.storage.dataset_names import prepare_command  # noqa: PLC0415  # imports numpy
 
     counts: dict[tuple[str, str], float] = {}
     commands: dict[tuple[str, str], tuple[str, ...]] = {}
     for cell, name in counted.items():
-        found = datasets.counts(name, site.data)
+        found = inventory.counts(name, site.data)
         counts |= {(cell, f"split.{what}"): float(count) for what, count in found.items()}
         if not found:
             commands[COUNTED, cell] = (prepare_command(name),)
-    lacking = datasets.absent({run.dataset for run in missing}, site.data)
+    lacking = inventory.absent({run.dataset for run in missing}, site.data)
     for run in missing:
         for name in run.cells if run.dataset in lacking else ():
             table, _, cell = name.removeprefix("table").partition(":")

@@ -76,17 +76,17 @@ def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     wanted = {run.dataset for run in plan.missing}
     if not (wanted or counted):
         return plan
-    from harness.data.preparation import inventory as datasets  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.catalogue import generated  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.storage.dataset_names import generated  # noqa: PLC0415  # imports readers and numpy
 
     pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
-    absent = datasets.absent(wanted, site.data)
+    absent = inventory.absent(wanted, site.data)
     twins = {name for name in counted if generated(name)}
-    datasets.ready(twins | wanted - (absent.keys() - pretrained), site.data, say)
+    prepare_command.ready(twins | wanted - (absent.keys() - pretrained), site.data, say)
     for why in absent.values():
         warn(f"{why}; runs that need it are left out")
     rest = plan.without(absent)
-    datasets.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
+    inventory.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
     return rest
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from harness.core.errors import CheckResult, DataError, UserError, failed, ok, warn
 from harness.data.preparation.inventory import check_lists
-from harness.data.storage.catalogue import generated
+from harness.data.storage.dataset_names import generated
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.doctor import feeding
 from harness.doctor.cluster import SECONDS as VISITS_SECONDS
@@ -113,8 +113,7 @@ def _described(name: str, plan: Plan, site: Site) -> str:
     """Describe a prepared dataset; raise DataError or ConfigError, with the remedy, if runs could not use it."""
     manifest = open_dataset(name, site.data).manifest
     lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
-    # Image lists of balanced subsets are not checked, because a sweep creates them if they are missing.
-    check_lists({(name, split) for split in lists if not split.startswith("balanced-")}, site.data)
+    check_lists({(name, split) for split in lists}, site.data)
     kind = "stand-in" if name.endswith(STAND_IN) else f"from {manifest.source}" if manifest.source else "built in"
     images = ", ".join(f"{count} {split}" for split, count in manifest.counts.items())
     return f"{images} images, {kind}"

@@ -14,16 +14,17 @@ from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, centre
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import Stream
+from harness.data.preparation.catalogue import READERS, find_reader
 from harness.data.preparation.prepare import add_list, prepare
 from harness.data.preparation.verify import check
-from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of
+from harness.data.storage.dataset_names import facts_of
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS, Source
 from harness.data.storage.source import Image as Stored
-from harness.specs.datasets import REAL, STAND_IN
+from harness.specs.datasets import STAND_IN
 
 SIZE = 48
-NAMES = [name + STAND_IN for name in REAL if not CATALOGUE[name].built_in]
+NAMES = [name + STAND_IN for name in READERS]
 
 
 def silent(_text: str) -> None:
@@ -45,11 +46,11 @@ def decoded(image: Stored) -> torch.Tensor:
 @pytest.mark.parametrize("name", NAMES)
 def test_from_the_original_files_to_an_epoch(name: str, tmp_path: Path) -> None:
     """Check that the prepared dataset has the splits, labels, targets and images of the original files."""
-    entry, facts = entry_of(name), facts_of(name)
+    reader, facts = find_reader(name), facts_of(name)
     official = tmp_path / "official"
     official.mkdir()
-    entry.stand_in(official, facts)
-    source = entry.read(official, facts)
+    reader.write_stand_in(official, facts)
+    source = reader.read(official, facts)
     prepare(name, tmp_path, silent)  # `prepare` generates the same original files again
     assert check(name, tmp_path, lambda _done, _total: None) == []
     dataset = open_dataset(name, tmp_path)
@@ -88,8 +89,8 @@ def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, mon
 
     name = "imagenet" + STAND_IN
     folders = {}
-    for form, write in (("tree", imagenet.stand_in), ("shards", imagenet.stand_in_parquet)):
-        monkeypatch.setattr(imagenet, "stand_in", write)
+    for form, write in (("tree", imagenet.write_stand_in), ("shards", imagenet.write_stand_in_parquet)):
+        monkeypatch.setattr(imagenet, "write_stand_in", write)
         prepare(name, tmp_path / form, silent)
         folders[form] = open_dataset(name, tmp_path / form)
     tree, shards = folders["tree"], folders["shards"]

@@ -37,12 +37,13 @@ from harness.config.expand import expand, expanded
 from harness.config.sweeps import as_table, read_sweep
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
+from harness.data.preparation.catalogue import READERS, find_reader
 from harness.data.preparation.convert import Intake, examine
 from harness.data.preparation.prepare import prepare_own
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.images import FORMATS, encode
 from harness.data.readers import imagenet
-from harness.data.storage.catalogue import CATALOGUE, entry_of, facts_of
+from harness.data.storage.dataset_names import facts_of
 from harness.data.storage.source import listed
 from harness.specs.datasets import STAND_IN
 from harness.tracking.results import ResultsFile, _digest, write_results_file
@@ -56,7 +57,7 @@ FEW = 3  # how many images are read from each dataset; damaged images are tested
 def prepared(name: str, folder: Path) -> None:
     """Read a dataset as `harness prepare` does, but encode only the first images."""
     facts = facts_of(name)
-    source = entry_of(name).read(folder, facts)
+    source = find_reader(name).read(folder, facts)
     examine(name, source, facts)
     intake = Intake(name, source, facts, False, lambda _done, _total: None)
     for _ in intake.samples(source.splits["train"][:FEW]):
@@ -86,7 +87,7 @@ def pack(folder: Path) -> None:
 
 
 def shards(folder: Path) -> None:
-    imagenet.stand_in_parquet(folder, facts_of("imagenet-stand-in"))
+    imagenet.write_stand_in_parquet(folder, facts_of("imagenet-stand-in"))
 
 
 def unpack(folder: Path) -> None:
@@ -182,10 +183,10 @@ def read_declared(folder: Path) -> None:
 
 
 def stand_in(name: str, folder: Path) -> None:
-    entry_of(name).stand_in(folder, facts_of(name))
+    find_reader(name).write_stand_in(folder, facts_of(name))
 
 
-SETS = [f"{name}{STAND_IN}" for name, entry in CATALOGUE.items() if not entry.built_in]
+SETS = [f"{name}{STAND_IN}" for name in READERS]
 RESULTS = ("forged.json", "results.json", "results.json.gz")
 ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors", "simclr_tiny.ckpt-3.index")
 # For each kind of file: a function that writes valid files into a folder, a function that reads these files, and the

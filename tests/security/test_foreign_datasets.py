@@ -22,8 +22,9 @@ from harness.data.raw_files.folders import Folder, joined
 from harness.data.raw_files.images import encode
 from harness.data.raw_files.matlab import read_matlab
 from harness.data.raw_files.parquet import Shards
+from harness.data.raw_files.voc import CLASSES
 from harness.data.readers.nyu_depth import _values
-from harness.data.readers.voc import CLASSES, _boxes
+from harness.data.readers.voc2007_boxes import _boxes
 from harness.data.storage.targets import decode_mask
 from harness.specs.datasets import DATASETS
 

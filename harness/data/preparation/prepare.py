@@ -21,20 +21,13 @@ import numpy as np
 from harness.core.errors import DataError
 from harness.core.file_io import write_durably
 from harness.core.units import format_bytes
+from harness.data.preparation.catalogue import find_reader, subset_percents
 from harness.data.preparation.convert import Intake, Journal, Progress, examine
 from harness.data.raw_files.images import LIMITED
 from harness.data.readers.digits import digits
 from harness.data.readers.own import read_own
-from harness.data.storage.beton import ENCODINGS, Beton
-from harness.data.storage.catalogue import (
-    CATALOGUE,
-    OWN,
-    check_own_name,
-    entry_of,
-    facts_of,
-    generated,
-    prepare_command,
-)
+from harness.data.storage.beton import ENCODINGS
+from harness.data.storage.dataset_names import check_own_name, facts_of, generated, prepare_command
 from harness.data.storage.prepared_dataset import (
     BETONS,
     FORMAT,
@@ -122,27 +115,6 @@ def prepare_own(
         return found or _prepare(name, source, origin, scratch, report, skip_broken, progress)
 
 
-def add_subsets(name: str, directory: Path, report: Report) -> None:
-    """Add the class-balanced subsets of training images that a prepared dataset still lacks."""
-    known = open_dataset(name, directory).manifest.lists
-    missing = [percent for percent in entry_of(name).subsets if f"balanced-{percent}" not in known]
-    if not missing:
-        return
-    with _alone(name, directory, report), _writing(directory):
-        dataset = open_dataset(name, directory)
-        names = (dataset.folder / NAMES).read_text().splitlines()
-        stored = Beton(dataset.beton("train"))
-        labels = np.full(len(names), -1)
-        labels[stored.indices] = stored.labels
-        lists = {
-            f"balanced-{percent}": balanced_subset(names, labels, dataset.numbers("train"), percent, SUBSET_SALT)
-            for percent in missing
-        }
-        saved = {title: save_list(dataset.folder, title, numbers) for title, numbers in lists.items()}
-        replace(dataset.manifest, lists={**dataset.manifest.lists, **saved}).save(dataset.folder)
-    report(f"{name}: added balanced subsets of {', '.join(map(str, missing))} %")
-
-
 def add_list(name: str, directory: Path, title: str, file: Path, report: Report) -> None:
     """Add a list of training images to a prepared dataset, as a new split named `title`.
 
@@ -226,12 +198,12 @@ def _check_source(name: str, source: Path | None) -> None:
     """
     if generated(name):
         return
-    entry = entry_of(name)
-    if entry is OWN:
+    if facts_of(name).own:
         raise DataError(f"{name} is damaged, and consists of your own images", f"run {prepare_command(name)}")
-    wanted = f"a folder that contains {entry.layout}; get them from {entry.where}"
+    reader = find_reader(name)
+    wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"
     if source is None:
-        raise DataError(f"{name} ({entry.title}) is prepared from the original files: use --source FOLDER, {wanted}")
+        raise DataError(f"{name} ({reader.TITLE}) is prepared from the original files: use --source FOLDER, {wanted}")
     if not source.is_dir():
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
 
@@ -299,18 +271,18 @@ def _source(name: str, facts: Facts, scratch: Scratch, folder: Path | None) -> S
     For a stand-in, which is a small imitation of a dataset, the files are generated first, and then read like the real
     ones.
     """
-    entry = entry_of(name)
     if folder:
-        return entry.read(folder, facts)
-    if entry is CATALOGUE["digits"]:
+        return find_reader(name).read(folder, facts)
+    if name == "digits":
         made = digits()
         if split_id(made.splits) != facts.split_id:
             raise DataError(f"{name}: its splits have the id {split_id(made.splits)}, not {facts.split_id}")
         return made
+    reader = find_reader(name)
     with _writing(scratch.official.parent):
         scratch.official.mkdir()
-        entry.stand_in(scratch.official, facts)
-    return entry.read(scratch.official, facts)
+        reader.write_stand_in(scratch.official, facts)
+    return reader.read(scratch.official, facts)
 
 
 def _stored(source: Source, file: str) -> Numbers:
@@ -344,7 +316,7 @@ def _write(name: str, intake: Intake, journal: Journal, folder: Path, origin: st
         journal.store(folder / file, encoding, _stored(source, file))
     write_durably(folder / NAMES, lambda file: file.writelines(f"{one}\n".encode() for one in source.names))
     lists = {split: intake.split(split) for split in SPLITS}
-    for percent in entry_of(name).subsets:
+    for percent in subset_percents(name):
         subset = balanced_subset(source.digests or source.names, source.labels, lists["train"], percent, SUBSET_SALT)
         lists[f"balanced-{percent}"] = subset
     by_class = facts.record == "class"

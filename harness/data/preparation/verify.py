@@ -12,7 +12,7 @@ from harness.core.parallel_map import parallel_map
 from harness.data.preparation.convert import Progress
 from harness.data.raw_files.images import fault
 from harness.data.storage.beton import ENCODINGS, Beton
-from harness.data.storage.catalogue import facts_of
+from harness.data.storage.dataset_names import facts_of
 from harness.data.storage.prepared_dataset import (
     BETONS,
     NAMES,

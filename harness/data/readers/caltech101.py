@@ -16,8 +16,10 @@ from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced
 from harness.specs.datasets import Facts
 
+TITLE = "Caltech-101"
+LAYOUT = "101_ObjectCategories/<class>/*.jpg, 101_ObjectCategories.tar.gz or caltech-101.zip"
 WHERE = "CaltechDATA (https://data.caltech.edu/records/mzrjq-6wc02: caltech-101.zip)"
-# the classes that `stand_in` generates
+# the classes that `write_stand_in` generates
 CLASSES = ("BACKGROUND_Google", "Faces_easy", "accordion", "airplanes", "yin_yang")
 
 
@@ -39,7 +41,7 @@ def read(source: Path, facts: Facts) -> Source:
     return folder.source(listing, classes, {"train": train, "valid": valid, "test": test})
 
 
-def stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     for label, number, _ in samples(facts):
         put(target / f"101_ObjectCategories/{CLASSES[label]}/image_{number + 1:04d}.jpg", jpeg(picture(label, number)))

@@ -14,6 +14,8 @@ from numpy.typing import NDArray
 
 from harness.data.storage.source import Source
 
+TITLE = "handwritten digits"
+WHERE = "built in, from scikit-learn"
 SIZES = {"test": 500, "valid": 200}  # number of images for testing and validation; all other images are for training
 BRIGHTEST = 16
 

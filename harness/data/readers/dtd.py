@@ -10,8 +10,10 @@ from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source
 from harness.specs.datasets import Facts
 
+TITLE = "Describable Textures"
+LAYOUT = "dtd/images/<class>/*.jpg and dtd/labels, or dtd-r1.0.1.tar.gz"
 WHERE = "the DTD page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/dtd/)"
-CLASSES = ("banded", "blotchy", "braided", "bubbly", "zigzagged")  # the classes that `stand_in` generates
+CLASSES = ("banded", "blotchy", "braided", "bubbly", "zigzagged")  # the classes that `write_stand_in` generates
 LISTS = {"train": "labels/train1.txt", "valid": "labels/val1.txt", "test": "labels/test1.txt"}
 
 
@@ -24,7 +26,7 @@ def read(source: Path, facts: Facts) -> Source:
     return folder.source(listing, classes, listing.splits)
 
 
-def stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "dtd"
     lists: dict[str, list[str]] = {split: [] for split in LISTS}

@@ -1,13 +1,9 @@
-"""Read ImageNet and its subset Imagenette.
+"""Read ImageNet (ILSVRC 2012): 1281167 training photographs, and 50000 official validation photographs for testing.
 
-ImageNet (ILSVRC 2012): 1281167 training photographs, and 50000 official validation photographs for testing. The images
-are read from the original tar files, from folders (including Kaggle's) or from parquet files. The images keep their
-original file names and are sorted by name, so all three types of files give the same images in the same order, and the
-same splits. When the dataset is prepared, the images are read in the order in which the files contain them.
-
-Imagenette (version 2): ten classes of ImageNet that are easy to distinguish, with 13394 images. There are 9469 training
-images. The 3925 official validation images are used for testing. The variants in which the shorter side has 320 or 160
-pixels have the same file names, and therefore the same splits.
+The images are read from the original tar files, from folders (including Kaggle's) or from parquet files. The images
+keep their original file names and are sorted by name, so all three types of files give the same images in the same
+order, and the same splits. When the dataset is prepared, the images are read in the order in which the files contain
+them.
 """
 
 from __future__ import annotations
@@ -25,23 +21,26 @@ from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.archives import Archive, located, members
 from harness.data.raw_files.folders import Folder, Numbers, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source, hold_out_balanced, last_by_md5
+from harness.data.storage.source import Source, last_by_md5
 from harness.specs.datasets import Facts
 
+TITLE = "ImageNet, ILSVRC 2012"
+LAYOUT = (
+    "ILSVRC2012_img_train.tar, ILSVRC2012_img_val.tar and ILSVRC2012_devkit_t12.tar.gz, or train/<synset>/*.JPEG and "
+    "val/<synset>/*.JPEG, or Kaggle's ILSVRC/ and LOC_val_solution.csv, or parquet shards train-*.parquet and "
+    "validation-*.parquet"
+)
 WHERE = (
     "https://image-net.org/download-images (ILSVRC2012: the training and validation images and the devkit), "
     "Kaggle's imagenet-object-localization-challenge, or the parquet files of imagenet-1k on Hugging Face"
 )
-WNIDS = ("n01440764", "n01443537", "n01484850", "n01491361", "n01494475")  # the classes that `stand_in` generates
+WNIDS = ("n01440764", "n01443537", "n01484850", "n01491361", "n01494475")  # the classes that `write_stand_in` generates
 DEVKIT = "ILSVRC2012_devkit_t12"
 TARS = {"train": "ILSVRC2012_img_train.tar", "test": "ILSVRC2012_img_val.tar"}
 KAGGLE, KAGGLE_TRUTH = "ILSVRC/Data/CLS-LOC", "LOC_val_solution.csv"
 PARQUET = {"train": "train-*.parquet", "test": "validation-*.parquet"}
 # In Hugging Face's files, the class is repeated at the end of the name: n01440764_10026_n01440764.JPEG.
 _NAME = re.compile(r"((n\d{8})_\d+|ILSVRC2012_val_\d{8})(?:_(n\d{8}))?\.JPEG")
-
-WHERE_IMAGENETTE = "fast.ai's Imagenette page (https://github.com/fastai/imagenette)"
-IMAGENETTE_FOLDERS = ("imagenette2", "imagenette2-320", "imagenette2-160")
 
 
 def read(source: Path, facts: Facts) -> Source:
@@ -58,14 +57,14 @@ def read(source: Path, facts: Facts) -> Source:
     return _from_tree(Folder(tree, facts, WHERE), Folder(source, facts, WHERE))
 
 
-def stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with a folder for each class."""
     for split, wnid, name, content in _generated(facts):
         put(target / ("val" if split == "test" else "train") / wnid / name, content)
 
 
-def stand_in_parquet(target: Path, facts: Facts) -> None:
-    """Write the images of `stand_in` to parquet files like Hugging Face's, where images are not sorted by class."""
+def write_stand_in_parquet(target: Path, facts: Facts) -> None:
+    """Write the stand-in to parquet files like Hugging Face's, where images are not sorted by class."""
     import pyarrow as pa  # noqa: PLC0415 - slow to import, and only stand-ins need it
     import pyarrow.parquet as pq  # noqa: PLC0415
 
@@ -220,27 +219,3 @@ def _generated(facts: Facts) -> Iterator[tuple[str, str, str, bytes]]:
         tests += split == "test"
         name = f"ILSVRC2012_val_{tests:08d}" if split == "test" else f"{wnid}_{10026 + 7 * number}"
         yield split, wnid, f"{name}.JPEG", jpeg(picture(label, number))
-
-
-def read_imagenette(source: Path, facts: Facts) -> Source:
-    """Return the official splits; the same number of training images from each class is held out for validation."""
-    held = [name for name in IMAGENETTE_FOLDERS if (source / name).is_dir() or (source / f"{name}.tgz").is_file()]
-    name = held[0] if held else (source.name if source.name in IMAGENETTE_FOLDERS else IMAGENETTE_FOLDERS[0])
-    folder = Folder(located(source, name, (f"{name}.tgz",), WHERE_IMAGENETTE), facts, WHERE_IMAGENETTE)
-    classes = folder.class_folders("train")
-    listing = joined(
-        {split: class_tree(folder, part, classes) for split, part in (("train", "train"), ("test", "val"))}
-    )
-    per_class = facts.valid_images // facts.classes
-    train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "imagenette")
-    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
-
-
-def stand_in_imagenette(target: Path, facts: Facts) -> None:
-    """Write a small generated dataset with the layout of the real one.
-
-    All files are named as in ImageNet's train split.
-    """
-    for label, number, split in samples(facts):
-        part = "val" if split == "test" else "train"
-        put(target / f"imagenette2/{part}/{WNIDS[label]}/{WNIDS[label]}_{number}.JPEG", jpeg(picture(label, number)))

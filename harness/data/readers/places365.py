@@ -15,8 +15,10 @@ from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced
 from harness.specs.datasets import Facts
 
+TITLE = "Places365-Standard"
+LAYOUT = "places365_train_standard.txt, places365_val.txt, categories_places365.txt, and the folders of images"
 WHERE = "the Places2 page of MIT (http://places2.csail.mit.edu/download.html), Places365-Standard"
-# the classes that `stand_in` generates
+# the classes that `write_stand_in` generates
 CATEGORIES = ("/a/airfield", "/a/airplane_cabin", "/b/bank_vault", "/f/field/wild", "/z/zen_garden")
 LISTS = {"train": "places365_train_standard.txt", "test": "places365_val.txt"}
 SIZES = {"large": "train_large_places365standard.tar", "256": "train_256_places365standard.tar"}
@@ -40,7 +42,7 @@ def read(source: Path, facts: Facts) -> Source:
     return replace(found, names=listing.names)
 
 
-def stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the same folders and file formats as the full-size version of Places365."""
     lines: dict[str, list[str]] = {split: [] for split in LISTS}
     for label, number, split in samples(facts):

@@ -14,8 +14,10 @@ from harness.data.raw_files.synthetic import jpeg, picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced
 from harness.specs.datasets import Facts
 
+TITLE = "SUN397"
+LAYOUT = "SUN397/<letter>/<scene>/*.jpg and Partitions/, or SUN397.tar.gz and Partitions.zip"
 WHERE = "the SUN397 page of Princeton (https://vision.princeton.edu/projects/2010/SUN/: SUN397.tar.gz, Partitions.zip)"
-CLASSES = (  # the classes that `stand_in` generates
+CLASSES = (  # the classes that `write_stand_in` generates
     "/a/abbey",
     "/a/airplane_cabin",
     "/a/apartment_building/outdoor",
@@ -43,7 +45,7 @@ def read(source: Path, facts: Facts) -> Source:
     return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
-def stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the layout of the real one; one image of each class belongs to no split."""
     root = target / "SUN397"
     lists: dict[str, list[str]] = {"Training_01.txt": [], "Testing_01.txt": []}

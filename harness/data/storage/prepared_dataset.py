@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.core.file_io import write_durably
 from harness.data.storage.beton import Beton
-from harness.data.storage.catalogue import facts_of, prepare_command
+from harness.data.storage.dataset_names import facts_of, prepare_command
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import Facts
 

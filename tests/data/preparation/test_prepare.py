@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -20,10 +21,10 @@ import pytest
 from harness.core.errors import DataError
 from harness.data.preparation import convert
 from harness.data.preparation import prepare as room
-from harness.data.preparation.prepare import add_list, add_subsets, prepare
+from harness.data.preparation.catalogue import READERS
+from harness.data.preparation.prepare import add_list, prepare
 from harness.data.raw_files.synthetic import jpeg, picture, png
 from harness.data.storage.beton import Beton
-from harness.data.storage.catalogue import CATALOGUE, Entry
 from harness.data.storage.prepared_dataset import hash_of, open_dataset
 from harness.data.storage.source import Image, Source
 from harness.specs.datasets import DATASETS, Facts
@@ -70,12 +71,10 @@ def owner(monkeypatch: pytest.MonkeyPatch) -> Owner:
     """Return the dataset `made-up`, after adding it to the catalogue of datasets."""
     made = Owner()
 
-    class Made(Entry):
-        def read(self, source: Path, facts: Facts) -> Source:
-            return made.read()
-
     monkeypatch.setitem(DATASETS, "made-up", FACTS)
-    monkeypatch.setitem(CATALOGUE, "made-up", Made("a made-up set", "images/*.jpg", "imagenet", subsets=(50,)))
+    reader = SimpleNamespace(TITLE="a made-up set", LAYOUT="images/*.jpg", WHERE="its owner", read=made.read)
+    monkeypatch.setitem(READERS, "made-up", reader)
+    monkeypatch.setattr(room, "subset_percents", lambda _name: (50,))
     return made
 
 
@@ -167,25 +166,6 @@ def test_lists_of_images_are_splits(owner: Owner, folder: Path, made: Path, tmp_
     for title in ("train", "train+valid", "balanced-1", "../up", "A b"):
         with pytest.raises(DataError, match="a list cannot be named"):
             add_list("made-up", made, title, tmp_path / "mine.txt", silent)
-
-
-@pytest.mark.usefixtures("owner")
-def test_missing_balanced_lists_are_added(folder: Path, made: Path) -> None:
-    """Check that missing class-balanced subsets are added to a prepared dataset without writing its images again."""
-    prepare("made-up", made, silent, source=folder)
-    fresh = open_dataset("made-up", made)
-    drawn = fresh.numbers("balanced-50").tolist()
-    lists = {name: one for name, one in fresh.manifest.lists.items() if name != "balanced-50"}
-    replace(fresh.manifest, lists=lists).save(fresh.folder)
-    (fresh.folder / "lists/balanced-50.npy").unlink()
-    written = (fresh.folder / "train.beton").stat().st_mtime_ns
-    said: list[str] = []
-    for _ in range(2):
-        add_subsets("made-up", made, said.append)
-    assert open_dataset("made-up", made).numbers("balanced-50").tolist() == drawn
-    assert open_dataset("made-up", made).manifest == fresh.manifest
-    assert said == ["made-up: added balanced subsets of 50 %"]
-    assert (fresh.folder / "train.beton").stat().st_mtime_ns == written
 
 
 BROKEN = [b"", jpeg(picture(0, 0))[:2000], b"no image", DataError("gone"), OSError("unreadable")]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from torchvision import datasets
 
-from harness.data.storage.catalogue import CATALOGUE
+from harness.data.preparation.catalogue import READERS
 from harness.data.storage.source import Source
 from harness.specs.datasets import DATASETS, Facts
 
@@ -31,8 +31,8 @@ LISTED: dict[str, tuple[Callable[..., Any], dict[str, tuple[str, ...]], str, str
 def _made(name: str, target: Path) -> tuple[Source, Facts]:
     facts = DATASETS[f"{name}-stand-in"]
     facts = replace(facts, train_images=15, valid_images=10, test_images=10)
-    CATALOGUE[name].stand_in(target, facts)
-    return CATALOGUE[name].read(target, facts), facts
+    READERS[name].write_stand_in(target, facts)
+    return READERS[name].read(target, facts), facts
 
 
 def _ours(source: Source, splits: tuple[str, ...]) -> Images:

@@ -17,16 +17,16 @@ from scipy.io import loadmat, savemat
 
 from harness.cli import main
 from harness.data.loading.dense_loader import Scenes
-from harness.data.readers import nyu_depth, voc
+from harness.data.readers import nyu_depth, nyu_depth_labelled, voc2007_boxes, voc2012
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.targets import decode_depth, encode_mask
 from harness.specs.datasets import DATASETS
 
 WRITERS = {
-    "voc2007-boxes": voc.stand_in_boxes,
-    "voc2012": voc.stand_in_masks,
-    "nyu-depth": nyu_depth.stand_in,
-    "nyu-depth-labelled": nyu_depth.stand_in_labelled,
+    "voc2007-boxes": voc2007_boxes.write_stand_in,
+    "voc2012": voc2012.write_stand_in,
+    "nyu-depth": nyu_depth.write_stand_in,
+    "nyu-depth-labelled": nyu_depth_labelled.write_stand_in,
 }
 ANNOTATION = "Annotations/000003.xml"
 MASK, SBD = "SegmentationClass/2008_000002.png", "cls/2008_000001.mat"

@@ -19,7 +19,7 @@ from torchvision import datasets
 
 from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import jpeg, png
-from harness.data.readers.cifar import read_cifar10, read_cifar100, stand_in_cifar10, stand_in_cifar100
+from harness.data.readers import cifar10, cifar100
 from harness.data.storage.source import Source
 from harness.specs.datasets import DATASETS, Facts
 
@@ -31,8 +31,8 @@ Reader = Callable[[Path, Facts], Source]
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small generated datasets in the formats of CIFAR-10 and CIFAR-100."""
     target = tmp_path_factory.mktemp("cifar")
-    stand_in_cifar10(target, TEN)
-    stand_in_cifar100(target, HUNDRED)
+    cifar10.write_stand_in(target, TEN)
+    cifar100.write_stand_in(target, HUNDRED)
     return target
 
 
@@ -54,7 +54,7 @@ def in_parquet(source: Source, target: Path, label: str, group: int = 30) -> Pat
 
 
 @pytest.mark.parametrize(
-    ("read", "facts", "theirs"), [(read_cifar10, TEN, "CIFAR10"), (read_cifar100, HUNDRED, "CIFAR100")]
+    ("read", "facts", "theirs"), [(cifar10.read, TEN, "CIFAR10"), (cifar100.read, HUNDRED, "CIFAR100")]
 )
 def test_images_and_labels_equal_torchvisions(
     made: Path, read: Reader, facts: Facts, theirs: str, monkeypatch: pytest.MonkeyPatch
@@ -77,7 +77,7 @@ def test_images_and_labels_equal_torchvisions(
 
 def test_held_out_images_are_balanced_or_random(made: Path) -> None:
     """Check that CIFAR-10 holds out equally many images of each class, and CIFAR-100 those with the lowest hashes."""
-    ten, hundred = read_cifar10(made, TEN), read_cifar100(made, HUNDRED)
+    ten, hundred = cifar10.read(made, TEN), cifar100.read(made, HUNDRED)
     np.testing.assert_array_equal(np.bincount(ten.labels[ten.splits["valid"]]), [6] * 5)
     order = sorted(range(150), key=lambda number: hashlib.sha256(f"cifar100/train/{number}".encode()).digest())
     assert hundred.splits["valid"].tolist() == sorted(order[:30])
@@ -85,7 +85,7 @@ def test_held_out_images_are_balanced_or_random(made: Path) -> None:
 
 @pytest.mark.parametrize(
     ("read", "facts", "label", "folder"),
-    [(read_cifar10, TEN, "label", "plain_text"), (read_cifar100, HUNDRED, "fine_label", "cifar100")],
+    [(cifar10.read, TEN, "label", "plain_text"), (cifar100.read, HUNDRED, "fine_label", "cifar100")],
 )
 def test_parquet_files_and_pickles_give_the_same_samples(
     made: Path, tmp_path: Path, read: Reader, facts: Facts, label: str, folder: str
@@ -106,13 +106,13 @@ def test_parquet_files_and_pickles_give_the_same_samples(
 
 def test_the_archive_is_unpacked(home: Path) -> None:
     """Check that CIFAR-10 can be read from its original archive."""
-    expected = read_cifar10(home, TEN)
+    expected = cifar10.read(home, TEN)
     with tarfile.open(home / "cifar-10-python.tar.gz", "w:gz") as tar:
         tar.add(home / "cifar-10-batches-py", "cifar-10-batches-py")
     shutil.rmtree(home / "cifar-10-batches-py")
-    np.testing.assert_array_equal(read_cifar10(home, TEN).image(9), expected.image(9))
+    np.testing.assert_array_equal(cifar10.read(home, TEN).image(9), expected.image(9))
     with pytest.raises(DataError, match=r"neither a folder cifar-10-batches-py nor .*; get it from the CIFAR page"):
-        read_cifar10(home / "cifar-100-python", TEN)
+        cifar10.read(home / "cifar-100-python", TEN)
 
 
 def python2(batch: dict[str, object]) -> bytes:
@@ -133,10 +133,10 @@ def python2(batch: dict[str, object]) -> bytes:
 
 def test_pickles_of_python_2_are_read(home: Path) -> None:
     """Check that pickles in the original format, written by Python 2 with an old version of numpy, can be read."""
-    expected = read_cifar10(home, TEN)
+    expected = cifar10.read(home, TEN)
     for path in (home / "cifar-10-batches-py").glob("*_batch*"):
         path.write_bytes(python2(pickle.loads(path.read_bytes())))
-    source = read_cifar10(home, TEN)
+    source = cifar10.read(home, TEN)
     np.testing.assert_array_equal(source.labels, expected.labels)
     for number in range(200):
         np.testing.assert_array_equal(source.image(number), expected.image(number))
@@ -173,36 +173,36 @@ def test_damaged_and_malicious_pickles_are_refused(
     monkeypatch.chdir(home)
     (home / "cifar-10-batches-py/data_batch_3").write_bytes(content)
     with pytest.raises(DataError, match=rf"data_batch_3.*{words}"):
-        read_cifar10(home, TEN)
+        cifar10.read(home, TEN)
     assert not (home / "called").exists()
 
 
 def test_missing_parts_are_named(home: Path) -> None:
     """Check the errors for CIFAR datasets with a missing file, wrong class names or a wrong number of images."""
     with pytest.raises(DataError, match=r"the test split in .* has 50 images, not 51"):
-        read_cifar10(home, replace(TEN, test_images=51))
+        cifar10.read(home, replace(TEN, test_images=51))
     shutil.copy(home / "cifar-100-python/meta", home / "cifar-10-batches-py/batches.meta")
     with pytest.raises(DataError, match=r"batches.meta does not hold label_names"):
-        read_cifar10(home, TEN)
+        cifar10.read(home, TEN)
     (home / "cifar-10-batches-py/batches.meta").write_bytes(pickle.dumps({"label_names": ["a", "b"]}))
     with pytest.raises(DataError, match=r"does not name the classes of cifar10"):
-        read_cifar10(home, TEN)
+        cifar10.read(home, TEN)
     (home / "cifar-100-python/test").unlink()
     with pytest.raises(DataError, match=r"cifar-100-python/test is missing"):
-        read_cifar100(home, HUNDRED)
+        cifar100.read(home, HUNDRED)
 
 
 def test_damaged_parquet_files_are_named(made: Path, tmp_path: Path) -> None:
     """Check the errors for parquet files with wrong image sizes, too few classes or damaged images."""
-    source = read_cifar10(made, TEN)
+    source = cifar10.read(made, TEN)
     large = replace(source, image=lambda _: np.zeros((32, 33, 3), dtype=np.uint8))
     with pytest.raises(DataError, match=r"row 3: the image has \(32, 33\) pixels, not 32 x 32"):
-        read_cifar10(in_parquet(large, tmp_path / "large", "label"), TEN).image(3)
+        cifar10.read(in_parquet(large, tmp_path / "large", "label"), TEN).image(3)
     with pytest.raises(DataError, match=r"has 5 classes, not 6"):
-        read_cifar10(in_parquet(source, tmp_path / "small", "label"), replace(TEN, classes=6, valid_images=36))
+        cifar10.read(in_parquet(source, tmp_path / "small", "label"), replace(TEN, classes=6, valid_images=36))
     path = tmp_path / "small/train-00000-of-00001.parquet"
     rows = pq.read_table(path).to_pylist()
     rows[40]["img"]["bytes"] = jpeg(source.image(40))[:200]
     pq.write_table(pa.Table.from_pylist(rows), path)
     with pytest.raises(DataError, match=r"train-00000-of-00001.parquet, row 40: the image cannot be decoded"):
-        read_cifar10(tmp_path / "small", TEN).image(40)
+        cifar10.read(tmp_path / "small", TEN).image(40)

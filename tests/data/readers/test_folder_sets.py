@@ -15,8 +15,8 @@ import pytest
 from numpy.lib.recfunctions import repack_fields
 
 from harness.core.errors import DataError
+from harness.data.preparation.catalogue import READERS
 from harness.data.raw_files.synthetic import jpeg, picture
-from harness.data.storage.catalogue import CATALOGUE
 from harness.data.storage.source import Source
 from harness.specs.datasets import DATASETS, Facts
 
@@ -34,7 +34,7 @@ def _facts(name: str) -> Facts:
 def pristine(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, Path]:
     """Return the name of a dataset and a folder with generated files in its format; tests must not change them."""
     root = tmp_path_factory.mktemp(request.param)
-    CATALOGUE[request.param].stand_in(root, _facts(request.param))
+    READERS[request.param].write_stand_in(root, _facts(request.param))
     return request.param, root
 
 
@@ -46,7 +46,7 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
     def make(name: str) -> Path:
         if name not in roots:
             roots[name] = tmp_path_factory.mktemp(name)
-            CATALOGUE[name].stand_in(roots[name], _facts(name))
+            READERS[name].write_stand_in(roots[name], _facts(name))
         return roots[name]
 
     return make
@@ -64,7 +64,7 @@ def _write(path: Path, text: str) -> None:
 
 def _refused(name: str, root: Path, words: str, facts: Facts | None = None) -> None:
     with pytest.raises(DataError, match=words) as caught:
-        CATALOGUE[name].read(root, facts or _facts(name))
+        READERS[name].read(root, facts or _facts(name))
     assert "\n" not in str(caught.value)
 
 
@@ -84,7 +84,7 @@ def test_every_stand_in_has_the_declared_samples(pristine: tuple[str, Path]) -> 
     """Check counts, labels and image bytes of each dataset, and that no image is in two splits."""
     name, root = pristine
     facts = _facts(name)
-    source = CATALOGUE[name].read(root, facts)
+    source = READERS[name].read(root, facts)
     joined = np.concatenate([source.splits[split] for split in ("train", "valid", "test")])
     assert len(set(joined.tolist())) == len(joined) == len(source.names) == 9 * facts.classes
     assert len(source.classes) == facts.classes
@@ -287,8 +287,8 @@ def test_archives_and_folders_give_the_same_samples(pristine: tuple[str, Path], 
     first.write_bytes(whole[: len(whole) // 2])
     _refused(name, tmp_path, rf"{first.name} is damaged or incomplete .*; fetch it again")
     first.write_bytes(whole)
-    entry, facts = CATALOGUE[name], _facts(name)
-    _same(entry.read(tmp_path, facts), entry.read(root, facts))
+    reader, facts = READERS[name], _facts(name)
+    _same(reader.read(tmp_path, facts), reader.read(root, facts))
 
 
 @pytest.fixture
@@ -304,10 +304,10 @@ def nested(made: Callable[[str], Path], tmp_path: Path) -> Path:
 
 def test_a_nested_archive(nested: Path, made: Callable[[str], Path]) -> None:
     """Check that the nested archive of Caltech-101 can be read more than once."""
-    entry, facts = CATALOGUE["caltech101"], _facts("caltech101")
-    whole = entry.read(made("caltech101"), facts)
-    _same(entry.read(nested, facts), whole)
-    _same(entry.read(nested, facts), whole)
+    reader, facts = READERS["caltech101"], _facts("caltech101")
+    whole = reader.read(made("caltech101"), facts)
+    _same(reader.read(nested, facts), whole)
+    _same(reader.read(nested, facts), whole)
 
 
 def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path], tmp_path: Path) -> None:
@@ -318,18 +318,18 @@ def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path
     root = _copy(made("birdsnap"), tmp_path)
     (root / "birdsnap/download").mkdir()
     (root / "birdsnap/images").rename(root / "birdsnap/download/images")
-    entry, facts = CATALOGUE["birdsnap"], _facts("birdsnap")
-    _same(entry.read(root / "birdsnap", facts), entry.read(made("birdsnap"), facts))
+    reader, facts = READERS["birdsnap"], _facts("birdsnap")
+    _same(reader.read(root / "birdsnap", facts), reader.read(made("birdsnap"), facts))
     root = _copy(made("sun397"), tmp_path / "sun")
     for path in (root / "Partitions").iterdir():
         path.rename(root / "SUN397" / path.name)
-    _same(CATALOGUE["sun397"].read(root, _facts("sun397")), CATALOGUE["sun397"].read(made("sun397"), _facts("sun397")))
+    _same(READERS["sun397"].read(root, _facts("sun397")), READERS["sun397"].read(made("sun397"), _facts("sun397")))
 
 
 def test_an_image_that_cannot_be_read_is_named(made: Callable[[str], Path], tmp_path: Path) -> None:
     """Check the error for an image that disappears while the dataset is prepared."""
     root = _copy(made("dtd"), tmp_path)
-    source = CATALOGUE["dtd"].read(root, _facts("dtd"))
+    source = READERS["dtd"].read(root, _facts("dtd"))
     (root / "dtd" / source.names[3]).unlink()
     with pytest.raises(DataError, match=rf"image {source.names[3]} in .* cannot be read"):
         source.image(3)

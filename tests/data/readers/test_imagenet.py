@@ -18,7 +18,7 @@ from scipy.io import savemat
 from torchvision.datasets import ImageFolder
 
 from harness.core.errors import DataError
-from harness.data.readers.imagenet import WNIDS, read, stand_in, stand_in_parquet
+from harness.data.readers.imagenet import WNIDS, read, write_stand_in, write_stand_in_parquet
 from harness.data.storage.source import Source
 from harness.specs.datasets import DATASETS
 
@@ -29,7 +29,7 @@ FACTS = DATASETS["imagenet-stand-in"]
 def tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in ImageNet's layout of class folders."""
     target = tmp_path_factory.mktemp("tree")
-    stand_in(target, FACTS)
+    write_stand_in(target, FACTS)
     return target
 
 
@@ -37,7 +37,7 @@ def tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def shards(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of ImageNet's parquet files."""
     target = tmp_path_factory.mktemp("shards")
-    stand_in_parquet(target, FACTS)
+    write_stand_in_parquet(target, FACTS)
     return target
 
 

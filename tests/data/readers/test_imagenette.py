@@ -11,7 +11,7 @@ import pytest
 from torchvision.datasets import ImageFolder
 
 from harness.core.errors import DataError
-from harness.data.readers.imagenet import read_imagenette, stand_in_imagenette
+from harness.data.readers import imagenette
 from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["imagenette-stand-in"]
@@ -21,7 +21,7 @@ FACTS = DATASETS["imagenette-stand-in"]
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of Imagenette."""
     target = tmp_path_factory.mktemp("imagenette")
-    stand_in_imagenette(target, FACTS)
+    imagenette.write_stand_in(target, FACTS)
     return target
 
 
@@ -34,7 +34,7 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 def test_images_and_labels_equal_torchvisions(home: Path) -> None:
     """Check labels and image bytes against torchvision, and that each class has equally many held-out images."""
-    source = read_imagenette(home, FACTS)
+    source = imagenette.read(home, FACTS)
     expected = {}
     for part in ("train", "val"):
         folder = home / "imagenette2" / part
@@ -50,31 +50,31 @@ def test_images_and_labels_equal_torchvisions(home: Path) -> None:
 @pytest.mark.parametrize("name", ["imagenette2-320", "imagenette2-160"])
 def test_smaller_sizes_have_the_same_splits(home: Path, name: str) -> None:
     """Check that the versions of Imagenette with smaller images have the same splits as the full-size version."""
-    expected = read_imagenette(home, FACTS)
+    expected = imagenette.read(home, FACTS)
     (home / "imagenette2").rename(home / name)
     for place in (home, home / name):
-        source = read_imagenette(place, FACTS)
+        source = imagenette.read(place, FACTS)
         assert source.names == expected.names
         np.testing.assert_array_equal(source.splits["valid"], expected.splits["valid"])
 
 
 def test_the_archive_is_unpacked(home: Path) -> None:
     """Check that Imagenette can be read from its original archive."""
-    expected = read_imagenette(home, FACTS)
+    expected = imagenette.read(home, FACTS)
     with tarfile.open(home / "imagenette2-320.tgz", "w:gz") as tar:
         tar.add(home / "imagenette2", "imagenette2-320")
     shutil.rmtree(home / "imagenette2")
-    assert read_imagenette(home, FACTS).names == expected.names
+    assert imagenette.read(home, FACTS).names == expected.names
 
 
 def test_missing_parts_are_named(home: Path) -> None:
     """Check the errors if a class, an image or the whole dataset is missing from the source folder."""
     (home / "imagenette2/val/n01440764").rename(home / "n01440764")
     with pytest.raises(DataError, match=r"val has 4 class folders, not 5"):
-        read_imagenette(home, FACTS)
+        imagenette.read(home, FACTS)
     (home / "n01440764").rename(home / "imagenette2/val/n01440764")
     next((home / "imagenette2/val/n01440764").iterdir()).unlink()
     with pytest.raises(DataError, match=r"the test split in .* has 49 images, not 50"):
-        read_imagenette(home, FACTS)
+        imagenette.read(home, FACTS)
     with pytest.raises(DataError, match=r"neither a folder imagenette2 nor imagenette2.tgz; get it from fast.ai"):
-        read_imagenette(home / "imagenette2/train", FACTS)
+        imagenette.read(home / "imagenette2/train", FACTS)

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.readers.nyu_depth import read, stand_in
+from harness.data.readers.nyu_depth import read, write_stand_in
 from harness.data.storage.targets import check, decode_depth
 from harness.specs.datasets import DATASETS
 
@@ -23,7 +23,7 @@ FACTS = DATASETS["nyu-depth-stand-in"]
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of NYU Depth."""
     target = tmp_path_factory.mktemp("nyu")
-    stand_in(target, FACTS)
+    write_stand_in(target, FACTS)
     return target
 
 

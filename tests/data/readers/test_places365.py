@@ -11,7 +11,7 @@ import pytest
 from torchvision.datasets import Places365
 
 from harness.core.errors import DataError
-from harness.data.readers.places365 import CATEGORIES, read, stand_in
+from harness.data.readers.places365 import CATEGORIES, read, write_stand_in
 from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["places365-stand-in"]
@@ -21,7 +21,7 @@ FACTS = DATASETS["places365-stand-in"]
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of Places365."""
     target = tmp_path_factory.mktemp("places365")
-    stand_in(target, FACTS)
+    write_stand_in(target, FACTS)
     return target
 
 

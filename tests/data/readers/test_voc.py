@@ -14,16 +14,9 @@ from scipy.io import loadmat
 from torchvision.datasets import SBDataset, VOCDetection, VOCSegmentation
 
 from harness.core.errors import DataError
-from harness.data.readers.voc import (
-    CLASSES,
-    read_boxes,
-    read_classes,
-    read_masks,
-    scene,
-    stand_in_boxes,
-    stand_in_classes,
-    stand_in_masks,
-)
+from harness.data.raw_files.voc import CLASSES
+from harness.data.raw_files.voc_synthetic import generate_scene
+from harness.data.readers import voc2007, voc2007_boxes, voc2012
 from harness.data.storage.source import Source
 from harness.data.storage.targets import check, decode_boxes, decode_labels, decode_mask, encode_mask
 from harness.specs.datasets import DATASETS
@@ -36,8 +29,8 @@ SIZES = {"train": 120, "valid": 30, "test": 50}
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with small generated datasets in the formats of VOC 2007 and VOC 2012."""
     target = tmp_path_factory.mktemp("voc")
-    stand_in_classes(target, LABELS)
-    stand_in_masks(target, MASKS)
+    voc2007.write_stand_in(target, LABELS)
+    voc2012.write_stand_in(target, MASKS)
     return target
 
 
@@ -67,7 +60,7 @@ def objects(made: Path, split: str) -> list[tuple[str, str, list[dict]]]:
 
 def test_boxes_equal_torchvisions(made: Path) -> None:
     """Check VOC's boxes, classes, marks of difficult objects and splits against torchvision."""
-    source = read_boxes(made, BOXES)
+    source = voc2007_boxes.read(made, BOXES)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert source.classes == CLASSES[:5]
     difficult = 0
@@ -87,7 +80,7 @@ def test_boxes_equal_torchvisions(made: Path) -> None:
 
 def test_labels_agree_with_the_boxes(made: Path) -> None:
     """Check that the class labels of each image agree with the objects that are annotated in the image."""
-    source = read_classes(made, LABELS)
+    source = voc2007.read(made, LABELS)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert (source.labels == -1).all()
     seen = set()
@@ -104,7 +97,7 @@ def test_labels_agree_with_the_boxes(made: Path) -> None:
 
 def test_targets_of_the_stand_ins_are_valid(made: Path) -> None:
     """Check that labels, boxes and masks of the generated datasets pass the checks for real datasets."""
-    for read, facts in ((read_classes, LABELS), (read_boxes, BOXES), (read_masks, MASKS)):
+    for read, facts in ((voc2007.read, LABELS), (voc2007_boxes.read, BOXES), (voc2012.read, MASKS)):
         source = read(made, facts)
         for number in range(0, 200, 7):
             width, height = Image.open(io.BytesIO(source.image(number))).size
@@ -114,7 +107,7 @@ def test_targets_of_the_stand_ins_are_valid(made: Path) -> None:
 def test_boxes_and_masks_match_the_drawn_objects() -> None:
     """Check that boxes and masks of generated scenes match the objects, which are brighter than the background."""
     for label in range(5):
-        found = scene(label, 3 * label, 5)  # this scene has a single object
+        found = generate_scene(label, 3 * label, 5)  # this scene has a single object
         ((left, top, right, bottom, kind, difficult),) = found.boxes
         rows, columns = np.nonzero(found.mask)
         assert (left, top, right, bottom) == (columns.min(), rows.min(), columns.max() + 1, rows.max() + 1)
@@ -125,7 +118,7 @@ def test_boxes_and_masks_match_the_drawn_objects() -> None:
 @pytest.fixture
 def archives(made: Path, tmp_path: Path) -> Path:
     """Return a folder with the two archives of VOC 2007, which have to be unpacked into the same folder."""
-    tests, target = {*images(read_boxes(made, BOXES), "test")}, tmp_path / "archives"
+    tests, target = {*images(voc2007_boxes.read(made, BOXES), "test")}, tmp_path / "archives"
     target.mkdir()
     for archive, is_test in (("VOCtrainval_06-Nov-2007.tar", False), ("VOCtest_06-Nov-2007.tar", True)):
         with tarfile.open(target / archive, "w") as tar:
@@ -137,10 +130,10 @@ def archives(made: Path, tmp_path: Path) -> Path:
 
 def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -> None:
     """Check that both archives of VOC 2007 are unpacked into the same folder."""
-    expected, source = read_boxes(made, BOXES), read_boxes(archives, BOXES)
+    expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(archives, BOXES)
     assert source.names == expected.names
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
-    assert read_classes(archives / "VOCdevkit/VOC2007", LABELS).names == expected.names
+    assert voc2007.read(archives / "VOCdevkit/VOC2007", LABELS).names == expected.names
     assert not (archives / "VOCtest_06-Nov-2007").exists()
 
 
@@ -155,9 +148,9 @@ def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatc
 
     monkeypatch.setattr(Path, "replace", full)
     with pytest.raises(DataError, match=r"cannot be moved into .*no space left"):
-        read_boxes(archives, BOXES)
+        voc2007_boxes.read(archives, BOXES)
     monkeypatch.undo()
-    expected, source = read_boxes(made, BOXES), read_boxes(archives, BOXES)
+    expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(archives, BOXES)
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
 
 
@@ -165,10 +158,10 @@ def test_a_missing_archive_is_named(home: Path, voc: Path) -> None:
     """Check that the error for a missing archive names this archive."""
     (voc / "ImageSets/Main/test.txt").unlink()
     with pytest.raises(DataError, match=r"nor VOCtest_06-Nov-2007.tar; get it from the VOC page"):
-        read_boxes(home, BOXES)
+        voc2007_boxes.read(home, BOXES)
     shutil.rmtree(voc)
     with pytest.raises(DataError, match=r"nor VOCtrainval_06-Nov-2007.tar"):
-        read_boxes(home, BOXES)
+        voc2007_boxes.read(home, BOXES)
 
 
 @pytest.mark.parametrize(
@@ -185,31 +178,31 @@ def test_an_invalid_list_is_named(home: Path, voc: Path, file: str, old: str, ne
     assert old in text
     (voc / file).write_text(text.replace(old, new))
     with pytest.raises(DataError, match=words):
-        read_classes(home, LABELS)
+        voc2007.read(home, LABELS)
 
 
 def test_a_missing_list_of_a_class_is_named(home: Path, voc: Path) -> None:
     """Check that the error for a missing list of the images of a class names this list."""
     (voc / "ImageSets/Main/bird_val.txt").unlink()
     with pytest.raises(DataError, match=r"bird_val.txt is missing"):
-        read_classes(home, LABELS)
+        voc2007.read(home, LABELS)
 
 
 def test_a_missing_image_is_named(home: Path, voc: Path) -> None:
     """Check that the error for a missing image names this image."""
     (voc / "JPEGImages/000025.jpg").unlink()
     with pytest.raises(DataError, match=r"1 of 200 images are missing .*000025.jpg"):
-        read_boxes(home, BOXES)
+        voc2007_boxes.read(home, BOXES)
 
 
 def test_test_images_in_the_training_list_are_left_out(home: Path) -> None:
     """Check that test images are left out of training, even though many versions of `trainaug.txt` list them."""
-    expected = read_masks(home, MASKS)
+    expected = voc2012.read(home, MASKS)
     voc = home / "VOCdevkit/VOC2012"
     (voc / "SegmentationClassAug").mkdir()
     everything = sorted(path.stem for path in (voc / "JPEGImages").iterdir())
     (voc / "ImageSets/Segmentation/trainaug.txt").write_text("\n".join(everything))
-    assert read_masks(home, MASKS).names == expected.names
+    assert voc2012.read(home, MASKS).names == expected.names
 
 
 ANNOTATION = """<annotation><object><name>car</name><difficult>1</difficult>
@@ -229,7 +222,7 @@ ANNOTATION = """<annotation><object><name>car</name><difficult>1</difficult>
 )
 def test_a_broken_annotation_is_named(home: Path, voc: Path, text: str, words: str) -> None:
     """Check that an invalid annotation is reported with its file."""
-    source = read_boxes(home, BOXES)
+    source = voc2007_boxes.read(home, BOXES)
     (voc / "Annotations/000001.xml").write_text(text)
     with pytest.raises(DataError, match=rf"000001.xml cannot be read \(.*{words}"):
         source.target(0)
@@ -237,7 +230,7 @@ def test_a_broken_annotation_is_named(home: Path, voc: Path, text: str, words: s
 
 def test_parts_of_objects_are_ignored(home: Path, voc: Path) -> None:
     """Check that parts of objects, such as heads and hands, are ignored, and that corners may be in any order."""
-    source = read_boxes(home, BOXES)
+    source = voc2007_boxes.read(home, BOXES)
     (voc / "Annotations/000001.xml").write_text(ANNOTATION.replace("car", "boat"))
     assert decode_boxes(source.target(0)).tolist() == [[4, 5, 30, 40, 3, 1]]
     (voc / "Annotations/000001.xml").write_text("<annotation></annotation>")
@@ -252,7 +245,7 @@ def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
 
     If an image has both a VOC mask and a mask of the SBD dataset, the VOC mask is used.
     """
-    source = read_masks(made, MASKS)
+    source = voc2012.read(made, MASKS)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert source.classes == ("background", *CLASSES[:4])
     sbd = shutil.copytree(made / "benchmark_RELEASE/dataset", tmp_path / "sbd")
@@ -276,7 +269,7 @@ def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
 
 def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Path) -> None:
     """Check that the folder SegmentationClassAug gives the same masks as the original files of the SBD dataset."""
-    expected = read_masks(made, MASKS)
+    expected = voc2012.read(made, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
     (voc / "SegmentationClassAug").mkdir()
     train_aug = sorted(images(expected, "train") + images(expected, "valid"))
@@ -285,7 +278,7 @@ def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Pat
         (voc / f"SegmentationClassAug/{path.stem}.png").write_bytes(encode_mask(mask))
     (voc / "ImageSets/Segmentation/trainaug.txt").write_text("\n".join(train_aug))
     shutil.rmtree(sbd)
-    source = read_masks(home, MASKS)
+    source = voc2012.read(home, MASKS)
     assert source.names == expected.names
     np.testing.assert_array_equal(source.splits["valid"], expected.splits["valid"])
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
@@ -293,7 +286,7 @@ def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Pat
 
 def test_missing_and_damaged_masks_are_named(home: Path) -> None:
     """Check the errors for a missing SBD dataset, a missing mask and a damaged mask."""
-    source = read_masks(home, MASKS)
+    source = voc2012.read(home, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
     sbd_number = source.names.index("JPEGImages/2008_000001.jpg")
     own_number = source.names.index("JPEGImages/2008_000002.jpg")
@@ -309,12 +302,12 @@ def test_missing_and_damaged_masks_are_named(home: Path) -> None:
         source.target(own_number)
     shutil.rmtree(home / "benchmark_RELEASE")
     with pytest.raises(DataError, match=r"neither a folder benchmark_RELEASE/dataset nor benchmark.tgz"):
-        read_masks(home, MASKS)
+        voc2012.read(home, MASKS)
 
 
 def test_the_stand_ins_for_boxes_and_classes_have_the_same_images(made: Path, tmp_path: Path) -> None:
     """Check that the generated datasets for detection and for classification have the same images."""
-    stand_in_boxes(tmp_path, BOXES)
-    expected, source = read_boxes(made, BOXES), read_boxes(tmp_path, BOXES)
+    voc2007_boxes.write_stand_in(tmp_path, BOXES)
+    expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(tmp_path, BOXES)
     assert source.names == expected.names
     assert all(source.image(number) == expected.image(number) for number in range(0, 200, 20))

@@ -1,4 +1,4 @@
-"""Read CIFAR-10 and CIFAR-100 (Krizhevsky, 2009): 50000 training and 10000 test images of 32 x 32 pixels.
+"""Read and write the files that CIFAR-10 and CIFAR-100 have in common.
 
 The images are read from the original Python pickles or from parquet files, which contain the images in the same order.
 """
@@ -24,23 +24,15 @@ from harness.data.raw_files.synthetic import picture, put, samples
 from harness.data.storage.source import Source, hold_out_balanced, hold_out_random
 from harness.specs.datasets import Facts
 
-WHERE = "the CIFAR page of Toronto (https://www.cs.toronto.edu/~kriz/cifar.html) or, as parquet files, Hugging Face"
+CIFAR_WHERE = (
+    "the CIFAR page of Toronto (https://www.cs.toronto.edu/~kriz/cifar.html) or, as parquet files, Hugging Face"
+)
 SIDE = 32  # height and width of an image in pixels
 PARQUET = {"train": "*train*.parquet", "test": "*test*.parquet"}
-FINE = (  # class names of CIFAR-100
-    "apple aquarium_fish baby bear beaver bed bee beetle bicycle bottle bowl boy bridge bus butterfly camel can "
-    "castle caterpillar cattle chair chimpanzee clock cloud cockroach couch crab crocodile cup dinosaur dolphin "
-    "elephant flatfish forest fox girl hamster house kangaroo keyboard lamp lawn_mower leopard lion lizard "
-    "lobster man maple_tree motorcycle mountain mouse mushroom oak_tree orange orchid otter palm_tree pear "
-    "pickup_truck pine_tree plain plate poppy porcupine possum rabbit raccoon ray road rocket rose sea seal "
-    "shark shrew skunk skyscraper snail snake spider squirrel streetcar sunflower sweet_pepper table tank "
-    "telephone television tiger tractor train trout tulip turtle wardrobe whale willow_tree wolf woman "
-    "worm"
-)
 
 
 @dataclass(frozen=True)
-class _Set:
+class CifarLayout:
     """The names of the files, fields and classes of CIFAR-10 or CIFAR-100."""
 
     name: str
@@ -53,56 +45,14 @@ class _Set:
     classes: tuple[str, ...]
 
 
-CIFAR10 = _Set(
-    name="cifar10",
-    folder="cifar-10-batches-py",
-    archive="cifar-10-python.tar.gz",
-    parquet="plain_text",
-    files={"train": tuple(f"data_batch_{number}" for number in range(1, 6)), "test": ("test_batch",)},
-    labels="labels",
-    meta=("batches.meta", "label_names"),
-    classes=("airplane", "automobile", "bird", "cat", "deer", "dog", "frog", "horse", "ship", "truck"),
-)
-CIFAR100 = _Set(
-    name="cifar100",
-    folder="cifar-100-python",
-    archive="cifar-100-python.tar.gz",
-    parquet="cifar100",
-    files={"train": ("train",), "test": ("test",)},
-    labels="fine_labels",
-    meta=("meta", "fine_label_names"),
-    classes=tuple(FINE.split()),
-)
-
-
-def read_cifar10(source: Path, facts: Facts) -> Source:
-    """Return the official splits of CIFAR-10, with some training images of each class held out for validation."""
-    return _read(source, facts, CIFAR10)
-
-
-def read_cifar100(source: Path, facts: Facts) -> Source:
-    """Return the official splits of CIFAR-100, with some training images held out at random for validation."""
-    return _read(source, facts, CIFAR100)
-
-
-def stand_in_cifar10(target: Path, facts: Facts) -> None:
-    """Write a small generated dataset as pickles, with the same layout as CIFAR-10."""
-    _stand_in(target, facts, CIFAR10)
-
-
-def stand_in_cifar100(target: Path, facts: Facts) -> None:
-    """Write a small generated dataset as pickles, with the same layout as CIFAR-100."""
-    _stand_in(target, facts, CIFAR100)
-
-
-def _read(source: Path, facts: Facts, which: _Set) -> Source:
+def read_cifar(source: Path, facts: Facts, which: CifarLayout) -> Source:
 
     root = home(source, which.parquet)
     if next(root.glob(PARQUET["train"]), None):
-        folder = Folder(root, facts, WHERE)
+        folder = Folder(root, facts, CIFAR_WHERE)
         labels, owners, image = _shards(folder)
     else:
-        folder = Folder(located(source, which.folder, (which.archive,), WHERE), facts, WHERE)
+        folder = Folder(located(source, which.folder, (which.archive,), CIFAR_WHERE), facts, CIFAR_WHERE)
         labels, owners, image = _batches(folder, which)
     names = [f"{split}/{number}" for split, numbers in owners.items() for number in range(len(numbers))]
     if facts.split_id.startswith("balanced"):
@@ -137,7 +87,7 @@ def _shards(folder: Folder) -> _Found:
     return shards.labels, shards.splits, image
 
 
-def _batches(folder: Folder, which: _Set) -> _Found:
+def _batches(folder: Folder, which: CifarLayout) -> _Found:
     """Read pickles: return the labels, the official splits, and a function that reads an image.
 
     In a pickle, each image is a row that contains first all red values, then all green values, and then all blue
@@ -181,7 +131,7 @@ def _unpickled(folder: Folder, file: str, *keys: str) -> dict[str, Any]:
     return content
 
 
-def _stand_in(target: Path, facts: Facts, which: _Set) -> None:
+def write_cifar_stand_in(target: Path, facts: Facts, which: CifarLayout) -> None:
     images: dict[str, list[tuple[NDArray[np.uint8], int]]] = {"train": [], "test": []}
     for label, number, split in sorted(samples(facts), key=lambda sample: sample[1]):
         small = np.asarray(Image.fromarray(picture(label, number)).resize((SIDE, SIDE), Image.Resampling.BOX))

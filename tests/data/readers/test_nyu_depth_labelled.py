@@ -15,7 +15,8 @@ from scipy.io import loadmat, savemat
 
 from harness.core.errors import DataError
 from harness.data.preparation.convert import Intake
-from harness.data.readers.nyu_depth import FRAMES, LISTS, read_labelled, stand_in_labelled
+from harness.data.readers import nyu_depth_labelled
+from harness.data.readers.nyu_depth_labelled import FRAMES, LISTS
 from harness.data.storage.targets import decode_depth
 from harness.specs.datasets import DATASETS
 
@@ -27,7 +28,7 @@ COUNT = 40
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a small generated dataset in the format of NYU Depth's MATLAB files."""
     target = tmp_path_factory.mktemp("nyu")
-    stand_in_labelled(target, FACTS)
+    nyu_depth_labelled.write_stand_in(target, FACTS)
     return target
 
 
@@ -56,7 +57,7 @@ def test_images_and_depths_equal_the_file(home: Path) -> None:
             for channel in range(3):
                 images[number, channel] = pixels[number, :, :, channel].T
             metres[number] = depths[number].T
-    source = read_labelled(home, FACTS)
+    source = nyu_depth_labelled.read(home, FACTS)
     for number in range(COUNT):
         image = source.image(number)
         assert isinstance(image, np.ndarray)
@@ -70,7 +71,7 @@ def test_the_test_frames_are_the_official_ones(home: Path) -> None:
     rng = np.random.default_rng(1)
     order = rng.permutation(COUNT) + 1
     savemat(home / LISTS, {"trainNdxs": order[10:, None].astype(np.uint16), "testNdxs": order[:10, None]})
-    source = read_labelled(home, FACTS)
+    source = nyu_depth_labelled.read(home, FACTS)
     splits = {split: part.tolist() for split, part in source.splits.items()}
     assert splits["test"] == sorted(order[:10] - 1)
     assert sorted(splits["train"] + splits["valid"]) == sorted(order[10:] - 1)
@@ -80,7 +81,7 @@ def test_the_test_frames_are_the_official_ones(home: Path) -> None:
 
 def test_the_held_out_frames_follow_the_hash_of_their_names(home: Path) -> None:
     """Check that the held-out frames are the training frames whose names have the lowest SHA-256 hashes."""
-    source = read_labelled(home, FACTS)
+    source = nyu_depth_labelled.read(home, FACTS)
     names = {number: f"nyu_depth_v2_labeled.mat/{number:04d}" for number in lists(home)["trainNdxs"].tolist()}
     order = sorted(names, key=lambda number: hashlib.sha256(f"nyu-depth-labelled/{names[number]}".encode()).digest())
     assert source.splits["valid"].tolist() == sorted(number - 1 for number in order[:6])
@@ -117,7 +118,7 @@ def test_a_missing_file_is_named(home: Path, file: str) -> None:
     with pytest.raises(
         DataError, match=rf"{file} is missing; get the dataset again from the owners' page \(https.*splits"
     ):
-        read_labelled(home, FACTS)
+        nyu_depth_labelled.read(home, FACTS)
 
 
 def _truncate(path: Path) -> None:
@@ -158,7 +159,7 @@ def test_a_file_with_other_frames_is_refused(home: Path, damage: Callable[[Path]
     """Check that damaged files, frames of another format, and a web page saved under the file's name are refused."""
     damage(home / FRAMES)
     with pytest.raises(DataError, match=words):
-        read_labelled(home, FACTS)
+        nyu_depth_labelled.read(home, FACTS)
 
 
 @pytest.mark.parametrize(
@@ -178,7 +179,7 @@ def test_lists_of_another_dataset_are_refused(home: Path, train: Any, test: Any,
     parts = {"trainNdxs": train, "testNdxs": test}
     savemat(home / LISTS, {name: np.array([*part]) for name, part in parts.items() if part is not None})
     with pytest.raises(DataError, match=words):
-        read_labelled(home, FACTS)
+        nyu_depth_labelled.read(home, FACTS)
 
 
 @pytest.mark.parametrize("metres", [np.inf, -1.0])
@@ -187,7 +188,11 @@ def test_an_invalid_depth_is_refused(home: Path, metres: float) -> None:
     with h5py.File(home / FRAMES, "r+") as file:
         file["depths"][16, 5, 7] = metres
     intake = Intake(
-        "nyu-depth-labelled", read_labelled(home, FACTS), FACTS, skip_broken=False, progress=lambda _d, _t: None
+        "nyu-depth-labelled",
+        nyu_depth_labelled.read(home, FACTS),
+        FACTS,
+        skip_broken=False,
+        progress=lambda _d, _t: None,
     )
     assert len(list(intake.samples(np.arange(16)))) == 16
     with pytest.raises(DataError, match=rf"nyu_depth_v2_labeled.mat/0017 \(number 16\): a depth is {metres} metres"):

@@ -1,0 +1,129 @@
+"""Prepare, check or list datasets as the options of `harness prepare` say."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from harness.core.errors import ConfigError, DataError
+from harness.core.limited_process import ROOM, run_limited
+from harness.core.parallel_map import cores
+from harness.core.progress_bar import ProgressBar
+from harness.data.preparation.catalogue import READERS, original_name
+from harness.data.preparation.prepare import add_list, prepare_own
+from harness.data.preparation.prepare import prepare as write
+from harness.data.preparation.verify import check
+from harness.data.readers import digits
+from harness.data.readers.own import MOST
+from harness.data.storage.dataset_names import facts_of, full_name, generated
+from harness.data.storage.prepared_dataset import FILE, open_dataset
+from harness.specs.datasets import DATASETS, find_own
+
+Say = Callable[[str], None]
+
+# The memory limit for preparing a dataset from its original files is the sum of three parts. MEMORY_BYTES is enough to
+# decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all cores decode
+# images at the same time. The memory limit grows by BYTES_PER_IMAGE for each image, to store the image's name.
+MEMORY_BYTES, BYTES_PER_CORE, BYTES_PER_IMAGE = 1_500_000_000, 100_000_000, 1_500
+
+
+@dataclass(frozen=True, kw_only=True)
+class PrepareOptions:
+    """The options of `harness prepare`."""
+
+    source: Path | None = None
+    imagefolder: Path | None = None
+    parquet: list[str] | None = None
+    stand_in: bool = False
+    longest_side: int | None = None
+    skip_broken: bool = False
+    check: bool = False
+    lists: list[tuple[str, Path]] = field(default_factory=list)
+
+    @property
+    def own(self) -> Path | list[str] | None:
+        """Return the folder or the parquet files that contain the user's own images."""
+        return self.imagefolder or self.parquet
+
+
+def prepare(dataset: str | None, options: PrepareOptions, directory: Path, say: Say) -> int:
+    """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
+    find_own(directory)
+    if dataset is None:
+        if options != PrepareOptions():
+            raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
+        return _list(directory, say)
+    name = dataset if options.own else full_name(dataset, options.stand_in, options.longest_side)
+    if options.check:
+        return _check(name, directory, say)
+    files = options.own or options.source
+    if files is None:
+        _write(name, options, directory, say)
+    else:
+        images = MOST if options.own else facts_of(name).images("train+valid+test")
+        room = MEMORY_BYTES + BYTES_PER_CORE * cores() + BYTES_PER_IMAGE * images
+        run_limited(_write, name, options, directory, say, room=room, files=files)
+        find_own(directory)
+    for title, file in options.lists:
+        room = ROOM + BYTES_PER_IMAGE * facts_of(name).images("train+valid+test")
+        run_limited(_add_list, name, directory, title, file, say, room=room, files=file)
+    return 0
+
+
+def _add_list(name: str, directory: Path, title: str, file: Path, say: Say) -> None:
+    find_own(directory)  # a child process does not know the user's own datasets yet
+    add_list(name, directory, title, file, say)
+
+
+def ready(names: Iterable[str], directory: Path, say: Say) -> None:
+    """Generate all missing datasets that need no files from their owners.
+
+    If a missing dataset needs files from its owner, raise DataError with the command that prepares it.
+    """
+    for name in sorted(names):
+        try:
+            open_dataset(name, directory)
+        except DataError:
+            if not generated(name):
+                raise
+            prepare(name, PrepareOptions(), directory, say)
+
+
+def _write(name: str, options: PrepareOptions, directory: Path, say: Say) -> None:
+    with ProgressBar(name, say) as bar:
+        if options.own:
+            side, skips = options.longest_side, options.skip_broken
+            prepare_own(name, directory, say, options.own, longest_side=side, skip_broken=skips, progress=bar)
+        else:
+            write(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
+
+
+def _check(name: str, directory: Path, say: Say) -> int:
+    with ProgressBar(name, say) as bar:
+        findings = check(name, directory, bar)
+    for finding in findings or ["ok"]:
+        say(f"{name}: {finding}")
+    return 1 if findings else 0
+
+
+def _list(directory: Path, say: Say) -> int:
+    """Print for every dataset which versions are prepared, which files the dataset needs, and where to get them."""
+    prepared = [name for name in DATASETS if (directory / name / FILE).exists()]
+    own = [name for name in prepared if DATASETS[name].own]
+
+    def summary(name: str, title: str) -> str:
+        versions = ", ".join(other for other in prepared if (other if other in own else original_name(other)) == name)
+        facts = facts_of(name)
+        count = f"{facts.images('train+valid+test')} images" + (f", {facts.classes} classes" if facts.classes else "")
+        return f"{name}: {title}, {count}; {f'prepared: {versions}' if versions else 'not prepared'}"
+
+    say(summary("digits", digits.TITLE))
+    say(f"    from:  {digits.WHERE}")
+    for name, reader in READERS.items():
+        say(summary(name, reader.TITLE))
+        say(f"    holds: {reader.LAYOUT}")
+        say(f"    from:  {reader.WHERE}")
+    for name in own:
+        say(summary(name, "your own images"))
+    return 0

@@ -1,0 +1,53 @@
+"""Read FGVC-Aircraft (Maji et al., 2013): 100 aircraft variants, with the official train, valid and test splits.
+
+The banner of 20 pixels at the bottom of each photograph, which names its author, is not removed.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.data.raw_files.archives import located
+from harness.data.raw_files.folders import Folder, joined
+from harness.data.raw_files.synthetic import jpeg, picture, put, samples
+from harness.data.storage.source import Source
+from harness.specs.datasets import Facts
+
+TITLE = "FGVC-Aircraft"
+LAYOUT = "fgvc-aircraft-2013b/data with images/ and the lists of variants, or fgvc-aircraft-2013b.tar.gz"
+WHERE = "the FGVC-Aircraft page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/fgvc-aircraft/)"
+# the classes that `write_stand_in` generates
+STAND_IN_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")
+OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official images and splits, labelled by variant."""
+    root = located(source, "fgvc-aircraft-2013b", ("fgvc-aircraft-2013b.tar.gz",), WHERE)
+    folder = Folder(root / "data", facts, WHERE)
+    classes = folder.class_list("variants.txt")
+    listing = joined(
+        {
+            split: folder.listed(f"images_variant_{part}.txt", classes, _parse_line)
+            for split, part in OFFICIAL_SPLITS.items()
+        }
+    )
+    return folder.source(listing, classes, listing.splits)
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset with the same folders and file formats as the real one."""
+    root = target / "fgvc-aircraft-2013b/data"
+    lists: dict[str, list[str]] = {part: [] for part in OFFICIAL_SPLITS.values()}
+    for label, number, split in samples(facts):
+        image = f"{1000 * (label + 1) + number:07d}"
+        put(root / f"images/{image}.jpg", jpeg(picture(label, number)))
+        lists[OFFICIAL_SPLITS[split]].append(f"{image} {STAND_IN_CLASS_NAMES[label]}")
+    put(root / "variants.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+    for part, images in lists.items():
+        put(root / f"images_variant_{part}.txt", "\n".join(images) + "\n")
+
+
+def _parse_line(line: str) -> tuple[str, str]:
+    image, label = line.split(" ", 1)
+    return f"images/{image}.jpg", label

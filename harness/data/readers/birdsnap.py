@@ -1,0 +1,69 @@
+"""Read Birdsnap (Berg et al., 2014): 49829 photographs of 500 bird species, 2443 of them for testing.
+
+The owners distribute lists of URLs and a script that downloads the photographs. Some photographs are no longer
+available. An error says how many photographs are missing, because an incomplete dataset would differ from the paper's.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.data.raw_files.archives import located
+from harness.data.raw_files.folders import Folder, home, joined
+from harness.data.raw_files.synthetic import jpeg, picture, put, samples
+from harness.data.storage.source import Source, hold_out_random
+from harness.specs.datasets import Facts
+
+TITLE = "Birdsnap"
+LAYOUT = "birdsnap/images/<species>/*.jpg as get_birdsnap.py leaves them, with images.txt, test_images.txt, species.txt"
+WHERE = (
+    "its owners (http://thomasberg.org/datasets/birdsnap/1.1/birdsnap.tgz, then get_birdsnap.py) or, as some of the "
+    "photographs can no longer be fetched, from somebody who has them all"
+)
+STAND_IN_SPECIES = (  # the classes that `write_stand_in` generates
+    ("Acadian Flycatcher", "Empidonax virescens", "Acadian_Flycatcher"),
+    ("Anna's Hummingbird", "Calypte anna", "Annas_Hummingbird"),
+    ("Brant", "Branta bernicla", "Brant"),
+    ("Cooper's Hawk", "Accipiter cooperii", "Coopers_Hawk"),
+    ("Dunlin", "Calidris alpina", "Dunlin"),
+)
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official training and test images; some training images are held out at random for validation."""
+    root = located(source, "birdsnap", ("birdsnap.tgz",), WHERE)
+    lists, pictures = Folder(root, facts, WHERE), Folder(home(root, "download"), facts, WHERE)
+    pictures.class_folders("images")
+    species = [line.split("\t") for _, line in lists.lines("species.txt")[1:]]
+    images = lists.listed("images.txt", [row[0] for row in species], _parse_line, header=1)
+    testing = {f"images/{line}" for _, line in lists.lines("test_images.txt")[1:]}
+    listing = joined(
+        {
+            "train": [(name, label) for name, label in images if name not in testing],
+            "test": [(name, label) for name, label in images if name in testing],
+        }
+    )
+    train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "birdsnap")
+    splits = {"train": train, "valid": valid, "test": listing.splits["test"]}
+    return pictures.source(listing, tuple(row[-1] for row in species), splits)
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset, with the folders and files that the official download script creates."""
+    root = target / "birdsnap"
+    names = [f"{number}\t" + "\t".join(each) for number, each in enumerate(STAND_IN_SPECIES, start=1)]
+    images, testing = ["url\tmd5\tpath\tspecies_id\tbb_x1"], ["path"]
+    for label, number, split in samples(facts):
+        path = f"{STAND_IN_SPECIES[label][-1]}/{100 * number + label}.jpg"
+        put(root / "images" / path, jpeg(picture(label, number)))
+        images.append(f"http://localhost/{number}.jpg\t{number:032x}\t{path}\t{label + 1}\t0")
+        if split == "test":
+            testing.append(path)
+    put(root / "species.txt", "\n".join(["id\tcommon\tscientific\tdir", *names]) + "\n")
+    put(root / "images.txt", "\n".join(images) + "\n")
+    put(root / "test_images.txt", "\n".join(testing) + "\n")
+
+
+def _parse_line(line: str) -> tuple[str, str]:
+    _, _, path, species = line.split("\t")[:4]
+    return f"images/{path}", species

@@ -1,0 +1,77 @@
+"""Read Stanford Cars (Krause et al., 2013): 196 car models, 8144 training and 8041 test photographs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+
+from harness.data.raw_files.archives import located
+from harness.data.raw_files.folders import Folder, home, joined
+from harness.data.raw_files.synthetic import jpeg, picture, put, samples
+from harness.data.storage.source import Source, hold_out_random
+from harness.specs.datasets import Facts
+
+TITLE = "Stanford Cars"
+LAYOUT = "stanford_cars/ with cars_train, cars_test, devkit (or their .tgz) and cars_test_annos_withlabels.mat"
+WHERE = (
+    "a copy of the Stanford Cars (the owner's page, http://ai.stanford.edu/~jkrause/cars/car_dataset.html, no longer "
+    "offers the files: car_devkit.tgz, cars_train.tgz, cars_test.tgz, cars_test_annos_withlabels.mat)"
+)
+STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
+    "AM General Hummer SUV 2000",
+    "Acura RL Sedan 2012",
+    "Audi TT RS Coupe 2012",
+    "Ram C/V Cargo Van Minivan 2012",
+    "smart fortwo Convertible 2012",
+)
+TRAIN_ANNOTATIONS, TEST_ANNOTATIONS = "devkit/cars_train_annos.mat", "cars_test_annos_withlabels.mat"
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official splits, with some training images held out at random for validation."""
+    root = home(source, "stanford_cars")
+    for part, archive in (
+        ("devkit", "car_devkit.tgz"),
+        ("cars_train", "cars_train.tgz"),
+        ("cars_test", "cars_test.tgz"),
+    ):
+        located(root, part, (archive,), WHERE)
+    folder = Folder(root, facts, WHERE)
+    classes = tuple(str(name) for name in folder.matlab("devkit/cars_meta.mat", "class_names"))
+    listing = joined(
+        {
+            "train": _read_annotations(folder, TRAIN_ANNOTATIONS, "cars_train"),
+            "test": _read_annotations(folder, TEST_ANNOTATIONS, "cars_test"),
+        }
+    )
+    train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "cars")
+    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset with the layout of the real one; consecutive images have different classes."""
+    from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only preparation needs it
+
+    root = target / "stanford_cars"
+    rows: dict[str, list[tuple[object, ...]]] = {"cars_train": [], "cars_test": []}
+    for label, number, split in sorted(samples(facts), key=lambda sample: sample[1]):
+        part = "cars_test" if split == "test" else "cars_train"
+        pixels, name = picture(label, number), f"{len(rows[part]) + 1:05d}.jpg"
+        put(root / part / name, jpeg(pixels))
+        rows[part].append((1, 1, pixels.shape[1], pixels.shape[0], label + 1, name))
+    (root / "devkit").mkdir(parents=True, exist_ok=True)
+    fields = [(name, object) for name in ("bbox_x1", "bbox_y1", "bbox_x2", "bbox_y2", "class", "fname")]
+    for file, part in ((TRAIN_ANNOTATIONS, "cars_train"), (TEST_ANNOTATIONS, "cars_test")):
+        savemat(root / file, {"annotations": np.array(rows[part], dtype=fields)[None]})
+    savemat(root / "devkit/cars_meta.mat", {"class_names": np.array([STAND_IN_CLASS_NAMES], dtype=object)})
+
+
+def _read_annotations(folder: Folder, file: str, part: str) -> list[tuple[str, int]]:
+    annotations = folder.matlab(file, "annotations")
+    if "class" not in (annotations.dtype.names or ()):
+        # the official development kit contains a list of test images without classes, which cannot be used
+        raise folder.wrong(f"{folder.root / file} holds no classes")
+    labels = folder.class_numbers(file, (int(row["class"]) for row in annotations), first=1)
+    names = [f"{part}/{row['fname']}" for row in annotations]
+    return list(zip(names, labels.tolist(), strict=True))

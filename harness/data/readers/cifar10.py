@@ -1,0 +1,33 @@
+"""Read CIFAR-10 (Krizhevsky, 2009): 50000 training and 10000 test images of 32 x 32 pixels, in 10 classes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
+from harness.data.storage.source import Source
+from harness.specs.datasets import Facts
+
+TITLE = "CIFAR-10"
+LAYOUT = "cifar-10-batches-py or cifar-10-python.tar.gz, or parquet files named train* and test*"
+WHERE = CIFAR_WHERE
+CIFAR10 = CifarLayout(
+    name="cifar10",
+    folder="cifar-10-batches-py",
+    archive="cifar-10-python.tar.gz",
+    parquet="plain_text",
+    files={"train": tuple(f"data_batch_{number}" for number in range(1, 6)), "test": ("test_batch",)},
+    labels="labels",
+    meta=("batches.meta", "label_names"),
+    classes=("airplane", "automobile", "bird", "cat", "deer", "dog", "frog", "horse", "ship", "truck"),
+)
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official splits of CIFAR-10, with some training images of each class held out for validation."""
+    return read_cifar(source, facts, CIFAR10)
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset as pickles, with the same layout as CIFAR-10."""
+    write_cifar_stand_in(target, facts, CIFAR10)

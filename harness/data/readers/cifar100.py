@@ -1,0 +1,43 @@
+"""Read CIFAR-100 (Krizhevsky, 2009): 50000 training and 10000 test images of 32 x 32 pixels, in 100 classes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
+from harness.data.storage.source import Source
+from harness.specs.datasets import Facts
+
+TITLE = "CIFAR-100"
+LAYOUT = "cifar-100-python or cifar-100-python.tar.gz, or parquet files named train* and test*"
+WHERE = CIFAR_WHERE
+CLASS_NAMES = (  # class names of CIFAR-100
+    "apple aquarium_fish baby bear beaver bed bee beetle bicycle bottle bowl boy bridge bus butterfly camel can "
+    "castle caterpillar cattle chair chimpanzee clock cloud cockroach couch crab crocodile cup dinosaur dolphin "
+    "elephant flatfish forest fox girl hamster house kangaroo keyboard lamp lawn_mower leopard lion lizard "
+    "lobster man maple_tree motorcycle mountain mouse mushroom oak_tree orange orchid otter palm_tree pear "
+    "pickup_truck pine_tree plain plate poppy porcupine possum rabbit raccoon ray road rocket rose sea seal "
+    "shark shrew skunk skyscraper snail snake spider squirrel streetcar sunflower sweet_pepper table tank "
+    "telephone television tiger tractor train trout tulip turtle wardrobe whale willow_tree wolf woman "
+    "worm"
+)
+CIFAR100 = CifarLayout(
+    name="cifar100",
+    folder="cifar-100-python",
+    archive="cifar-100-python.tar.gz",
+    parquet="cifar100",
+    files={"train": ("train",), "test": ("test",)},
+    labels="fine_labels",
+    meta=("meta", "fine_label_names"),
+    classes=tuple(CLASS_NAMES.split()),
+)
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official splits of CIFAR-100, with some training images held out at random for validation."""
+    return read_cifar(source, facts, CIFAR100)
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset as pickles, with the same layout as CIFAR-100."""
+    write_cifar_stand_in(target, facts, CIFAR100)

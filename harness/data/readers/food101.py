@@ -1,0 +1,49 @@
+"""Read Food-101 (Bossard et al., 2014): 750 training and 250 test photographs of each of 101 dishes."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from harness.data.raw_files.archives import located
+from harness.data.raw_files.folders import Folder, joined
+from harness.data.raw_files.synthetic import jpeg, picture, put, samples
+from harness.data.storage.source import Source, hold_out_balanced
+from harness.specs.datasets import Facts
+
+TITLE = "Food-101"
+LAYOUT = "food-101/images/<class>/*.jpg and food-101/meta, or food-101.tar.gz"
+WHERE = "the Food-101 page of ETH Zurich (https://data.vision.ee.ethz.ch/cvl/datasets_extra/food-101/)"
+# the classes that `write_stand_in` generates
+STAND_IN_CLASS_NAMES = ("apple_pie", "baby_back_ribs", "baklava", "beef_carpaccio", "beef_tartare")
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official splits; the same number of training images from each class is held out for validation."""
+    folder = Folder(located(source, "food-101", ("food-101.tar.gz",), WHERE), facts, WHERE)
+    classes = folder.class_folders("images")
+    listing = joined({split: folder.listed(f"meta/{split}.txt", classes, _parse_line) for split in ("train", "test")})
+    per_class = facts.valid_images // facts.classes
+    train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "food101")
+    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset with the same folders and file formats as the real one."""
+    root = target / "food-101"
+    images: dict[str, dict[str, list[str]]] = {
+        split: {name: [] for name in STAND_IN_CLASS_NAMES} for split in ("train", "test")
+    }
+    for label, number, split in samples(facts):
+        image = f"{STAND_IN_CLASS_NAMES[label]}/{1000 * number + 39}"
+        put(root / f"images/{image}.jpg", jpeg(picture(label, number)))
+        images["test" if split == "test" else "train"][STAND_IN_CLASS_NAMES[label]].append(image)
+    put(root / "meta/classes.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+    for split, by_class in images.items():
+        put(root / f"meta/{split}.json", json.dumps(by_class))
+        put(root / f"meta/{split}.txt", "".join(f"{image}\n" for each in by_class.values() for image in each))
+
+
+def _parse_line(line: str) -> tuple[str, str]:
+    label, image = line.split("/")
+    return f"images/{label}/{image}.jpg", label

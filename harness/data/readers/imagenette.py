@@ -1,0 +1,45 @@
+"""Read Imagenette (version 2): ten classes of ImageNet that are easy to distinguish, with 13394 images.
+
+There are 9469 training images. The 3925 official validation images are used for testing. The variants in which the
+shorter side has 320 or 160 pixels have the same file names, and therefore the same splits.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.data.raw_files.archives import located
+from harness.data.raw_files.folders import Folder, joined
+from harness.data.raw_files.synthetic import jpeg, picture, put, samples
+from harness.data.readers.imagenet import WNIDS, class_tree
+from harness.data.storage.source import Source, hold_out_balanced
+from harness.specs.datasets import Facts
+
+TITLE = "Imagenette"
+LAYOUT = "imagenette2/train/<synset>/*.JPEG and imagenette2/val/<synset>/*.JPEG"
+WHERE = "fast.ai's Imagenette page (https://github.com/fastai/imagenette)"
+FOLDER_NAMES = ("imagenette2", "imagenette2-320", "imagenette2-160")
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official splits; the same number of training images from each class is held out for validation."""
+    held = [name for name in FOLDER_NAMES if (source / name).is_dir() or (source / f"{name}.tgz").is_file()]
+    name = held[0] if held else (source.name if source.name in FOLDER_NAMES else FOLDER_NAMES[0])
+    folder = Folder(located(source, name, (f"{name}.tgz",), WHERE), facts, WHERE)
+    classes = folder.class_folders("train")
+    listing = joined(
+        {split: class_tree(folder, part, classes) for split, part in (("train", "train"), ("test", "val"))}
+    )
+    per_class = facts.valid_images // facts.classes
+    train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "imagenette")
+    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset with the layout of the real one.
+
+    All files are named as in ImageNet's train split.
+    """
+    for label, number, split in samples(facts):
+        part = "val" if split == "test" else "train"
+        put(target / f"imagenette2/{part}/{WNIDS[label]}/{WNIDS[label]}_{number}.JPEG", jpeg(picture(label, number)))

@@ -1,0 +1,122 @@
+"""Read the 1449 images of NYU Depth v2 (Silberman et al., 2012) that have labels, from the official MATLAB files.
+
+The images are in a MATLAB 7.3 file, which is an HDF5 file whose axes are in reverse order. `images` has the shape
+(images, 3, width, height). `depths` (images, width, height) is in metres, and missing measurements are filled in.
+`splits.mat` lists which images are for training and which for testing; the first image has the number 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from harness.data.raw_files.folders import Folder, Numbers
+from harness.data.raw_files.matlab import array_of, check_size
+from harness.data.raw_files.synthetic import picture, samples
+from harness.data.storage.source import SPLITS, Source, hold_out_random
+from harness.data.storage.targets import encode_depth
+from harness.specs.datasets import Facts
+
+TITLE = "NYU Depth v2, the labelled frames alone"
+LAYOUT = "nyu_depth_v2_labeled.mat and splits.mat"
+WHERE = (
+    "the owners' page (https://cs.nyu.edu/~fergus/datasets/nyu_depth_v2.html), "
+    "and splits.mat from http://horatio.cs.nyu.edu/mit/silberman/indoor_seg_sup/splits.mat"
+)
+FRAMES, LISTS = "nyu_depth_v2_labeled.mat", "splits.mat"
+PARTS = ("trainNdxs", "testNdxs")
+HEIGHT, WIDTH = 60, 80  # size in pixels of the images that `write_stand_in` generates, an eighth of the real size
+HEADER = 512  # number of bytes before the HDF5 content; they identify the file as a MATLAB file
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official training and test images; some training images are held out at random for validation."""
+    folder = Folder(source, facts, WHERE)
+    count = sum(facts.images(split) for split in SPLITS)
+    _check_shapes(folder, count)
+    names = [f"{FRAMES}/{number:04d}" for number in range(1, count + 1)]
+    listed, test = _lists(folder, count)
+    train, valid = hold_out_random(names, listed, facts.valid_images, "nyu-depth-labelled")
+    splits = {"train": train, "valid": valid, "test": test}
+    folder.check_splits(splits)
+    return Source(names, np.full(count, -1), (), splits, partial(_read_image, folder), partial(_read_depth, folder))
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset with the layout of the real one; test and training images alternate.
+
+    Brighter pixels are closer to the camera, so that a network can learn the depth from the picture.
+    """
+    import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
+    from scipy.io import savemat  # noqa: PLC0415 - slow to import
+
+    rows = sorted(samples(facts), key=lambda sample: sample[1] % 4)
+    pixels = np.stack([picture(label, number, side=90)[:HEIGHT, :WIDTH] for label, number, _ in rows])
+    depths = (1 + 8 * (1 - pixels.mean(axis=3) / 255)).astype(np.float32)
+    with h5py.File(target / FRAMES, "w", userblock_size=HEADER) as file:
+        file["images"] = pixels.transpose(0, 3, 2, 1)
+        file["depths"] = depths.transpose(0, 2, 1)
+    with (target / FRAMES).open("r+b") as raw:
+        raw.write(b"MATLAB 7.3 MAT-file".ljust(124) + b"\x00\x02IM")
+    tested = np.array([split == "test" for *_, split in rows])
+    lists = (np.flatnonzero(part)[:, None] + 1.0 for part in (~tested, tested))
+    savemat(target / LISTS, dict(zip(PARTS, lists, strict=True)))
+
+
+def _check_shapes(folder: Folder, count: int) -> None:
+    """Raise DataError if the file does not contain `count` images and the depths of each."""
+    with _opened(folder) as file:
+        size = array_of(file, "images").shape[-2:]
+        for field, kind, shape in (("images", "uint8", (count, 3, *size)), ("depths", "float32", (count, *size))):
+            found = array_of(file, field)
+            check_size(found, count)
+            if (found.dtype, found.shape) != (kind, shape):
+                path = folder.root / FRAMES
+                raise folder.wrong(f"{field} in {path} is {found.dtype} {found.shape}, not {kind} {shape}")
+
+
+def _lists(folder: Folder, count: int) -> tuple[Numbers, Numbers]:
+    """Return the indices of the training and test images; raise DataError if one is invalid or listed twice."""
+    train, test = (np.sort(folder.matlab(LISTS, part).astype(np.int64)) - 1 for part in PARTS)
+    found, times = np.unique(np.concatenate([train, test]), return_counts=True)
+    path = folder.root / LISTS
+    strange, twice = found[(found < 0) | (found >= count)], found[times > 1]
+    if strange.size:
+        raise folder.wrong(f"{path} lists frame {strange[0] + 1}; the frames are 1 to {count}")
+    if twice.size:
+        raise folder.wrong(f"{path} lists frame {twice[0] + 1} more than once")
+    return train, test
+
+
+def _read_image(folder: Folder, number: int) -> NDArray[np.uint8]:
+    return np.ascontiguousarray(_frame(folder, "images", number).transpose(2, 1, 0))
+
+
+def _read_depth(folder: Folder, number: int) -> bytes:
+    return encode_depth(_frame(folder, "depths", number).transpose())
+
+
+def _frame(folder: Folder, field: str, number: int) -> NDArray[Any]:
+    with _opened(folder) as file:
+        return np.asarray(array_of(file, field)[number])
+
+
+@contextmanager
+def _opened(folder: Folder) -> Iterator[Any]:
+    """Open the file of images for reading; if it cannot be read, raise DataError."""
+    import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
+
+    path = folder.root / FRAMES
+    if not path.is_file():
+        raise folder.wrong(f"{path} is missing")
+    try:
+        with h5py.File(path) as file:
+            yield file
+    except (OSError, KeyError, ValueError, RuntimeError) as error:
+        raise folder.wrong(f"{path} cannot be read ({error})") from error

@@ -1,0 +1,65 @@
+"""Read Oxford-IIIT Pets (Parkhi et al., 2012): 37 breeds of cats and dogs.
+
+Some of the original .jpg files contain a PNG or GIF image. The format of an image is therefore recognised by the
+content of the file, not by its name.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.data.raw_files.archives import located
+from harness.data.raw_files.folders import Folder, home, joined
+from harness.data.raw_files.synthetic import jpeg, picture, png, put, samples
+from harness.data.storage.source import Source, hold_out_balanced
+from harness.specs.datasets import Facts
+
+TITLE = "Oxford-IIIT Pets"
+LAYOUT = "images/*.jpg and annotations/, or images.tar.gz and annotations.tar.gz"
+WHERE = "the Pets page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/pets/)"
+# the classes that `write_stand_in` generates
+STAND_IN_BREEDS = ("Abyssinian", "american_bulldog", "Egyptian_Mau", "Russian_Blue", "yorkshire_terrier")
+CAT_BREEDS = ("Abyssinian", "Egyptian_Mau", "Russian_Blue")
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return the official splits; the same number of training images from each class is held out for validation."""
+    root = home(source, "oxford-iiit-pet")
+    for part in ("images", "annotations"):
+        located(root, part, (f"{part}.tar.gz",), WHERE)
+    folder = Folder(root, facts, WHERE)
+    numbers = [str(number) for number in range(1, facts.classes + 1)]
+    listing = joined(
+        {
+            "train": folder.listed("annotations/trainval.txt", numbers, _parse_line),
+            "test": folder.listed("annotations/test.txt", numbers, _parse_line),
+        }
+    )
+    breeds = {label: _breed(name) for name, label in zip(listing.names, listing.labels.tolist(), strict=True)}
+    per_class = facts.valid_images // facts.classes
+    train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "pets")
+    splits = {"train": train, "valid": valid, "test": listing.splits["test"]}
+    return folder.source(listing, tuple(breeds[label] for label in sorted(breeds)), splits)
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset, in which the first image of each class is a PNG file whose name ends in .jpg."""
+    root = target / "oxford-iiit-pet"
+    lists: dict[str, list[str]] = {"trainval": [], "test": []}
+    for label, number, split in samples(facts):
+        image, pixels = f"{STAND_IN_BREEDS[label]}_{number + 1}", picture(label, number)
+        put(root / f"images/{image}.jpg", jpeg(pixels) if number else png(pixels))
+        species = 1 if STAND_IN_BREEDS[label] in CAT_BREEDS else 2
+        lists["test" if split == "test" else "trainval"].append(f"{image} {label + 1} {species} 1")
+    for part, images in lists.items():
+        put(root / f"annotations/{part}.txt", "\n".join(images) + "\n")
+
+
+def _parse_line(line: str) -> tuple[str, str]:
+    image, label, _, _ = line.split()
+    return f"images/{image}.jpg", label
+
+
+def _breed(name: str) -> str:
+    """Return the breed from an image's path: american_bulldog for `images/american_bulldog_10.jpg`."""
+    return name.removeprefix("images/").rsplit("_", 1)[0]

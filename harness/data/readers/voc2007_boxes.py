@@ -1,0 +1,74 @@
+"""Read PASCAL VOC 2007 (Everingham et al.) for detection: each image has the boxes of its objects."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from xml.etree import ElementTree
+
+import numpy as np
+
+from harness.core.errors import DataError
+from harness.core.file_io import read_bounded
+from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007, VOC_WHERE, open_voc2007
+from harness.data.raw_files.voc_synthetic import write_2007
+from harness.data.storage.source import Source
+from harness.data.storage.targets import (
+    encode_boxes,
+)
+from harness.specs.datasets import Facts
+
+TITLE = "PASCAL VOC 2007, boxes"
+LAYOUT = "VOCdevkit/VOC2007, or VOCtrainval_06-Nov-2007.tar and VOCtest_06-Nov-2007.tar"
+WHERE = VOC_WHERE
+ANNOTATION_BYTES = 1_000_000  # the largest allowed annotation file in bytes; the real files have a few thousand bytes
+
+
+def read(source: Path, facts: Facts) -> Source:
+    """Return VOC 2007 with its three official splits; each image is labelled with the boxes of its objects."""
+    folder, listing = open_voc2007(source, facts)
+    classes = CLASSES[: facts.classes]
+    found = folder.source(listing, classes, listing.splits)
+    annotations = [f"Annotations/{Path(name).stem}.xml" for name in listing.names]
+    target = partial(_boxes, folder.root, annotations, classes)
+    return replace(found, target=target, target_file=annotations.__getitem__)
+
+
+def write_stand_in(target: Path, facts: Facts) -> None:
+    """Write a small generated dataset with the layout of VOC 2007."""
+    write_2007(target / VOC2007, facts, CLASSES, OFFICIAL_SPLITS)
+
+
+def _boxes(root: Path, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:
+    path = root / files[number]
+    try:
+        parser = ElementTree.XMLParser(target=_Plain())  # noqa: S314  # _Plain rejects entities
+        parser.feed(read_bounded(path, ANNOTATION_BYTES))
+        boxes = [_box(each, classes) for each in parser.close().findall("object")]
+        return encode_boxes(np.array(boxes, dtype=np.int32))
+    except (OSError, ElementTree.ParseError, ValueError, OverflowError) as error:
+        raise DataError(f"{path} cannot be read ({error})") from error
+
+
+class _Plain(ElementTree.TreeBuilder):
+    """An XML tree builder that rejects document types, because they can declare entities that expand without limit."""
+
+    def doctype(self, name: str, _public: str | None, _system: str | None) -> None:
+        """Raise ValueError when a document type begins, before it can declare an entity."""
+        raise ValueError(f"it declares a document type {name!r}, which no annotation needs")
+
+
+def _box(each: ElementTree.Element, classes: Sequence[str]) -> list[int]:
+    """Convert an annotated object to a row of numbers.
+
+    In the annotations, pixels are numbered from 1, and a box includes its right and bottom pixels.
+    """
+    name = each.findtext("name", "")
+    if name not in classes:
+        raise ValueError(f"{name!r} is none of the {len(classes)} classes")
+    left, top, right, bottom = (
+        round(float(each.findtext(f"bndbox/{side}", ""))) for side in ("xmin", "ymin", "xmax", "ymax")
+    )
+    return [left - 1, top - 1, right, bottom, classes.index(name), int(each.findtext("difficult", "0"))]

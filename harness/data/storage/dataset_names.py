@@ -1,0 +1,49 @@
+"""Check the names of datasets, and look up what a name means; no reader is imported, so this is fast."""
+
+from __future__ import annotations
+
+import re
+
+from harness.core.errors import DataError
+from harness.core.from_dict import unknown
+from harness.specs.datasets import DATASETS, STAND_IN, Facts
+
+OWN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
+
+
+def check_own_name(name: str) -> None:
+    """Raise DataError if a user's own dataset cannot have this name."""
+    if not OWN_NAME.fullmatch(name):
+        raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
+    if name.endswith(STAND_IN) or (name in DATASETS and not DATASETS[name].own):
+        raise DataError(f"{name} is the name of a public dataset; choose another name for your own images")
+
+
+def full_name(name: str, stand_in: bool = False, longest_side: int | None = None) -> str:
+    """Return a dataset's name with the suffixes for a stand-in and for a limited image size.
+
+    Raises DataError if the dataset does not exist.
+    """
+    for wanted, suffix in ((longest_side is not None, f"-{longest_side}px"), (stand_in, STAND_IN)):
+        name += suffix if wanted and not name.endswith(suffix) else ""
+    facts_of(name)
+    return name
+
+
+def facts_of(name: str) -> Facts:
+    """Return a dataset's properties, such as its number of classes; raise DataError if the dataset does not exist."""
+    if name not in DATASETS:
+        remedy = "`harness prepare` lists them, and --imagefolder or --parquet adds your own"
+        raise DataError(f"{unknown(name, DATASETS, 'dataset')} ({remedy})")
+    return DATASETS[name]
+
+
+def generated(name: str) -> bool:
+    """Return whether a dataset can be prepared without original files, like scikit-learn's digits and all stand-ins."""
+    return name.endswith(STAND_IN) or name == "digits"
+
+
+def prepare_command(name: str) -> str:
+    """Return the command that prepares a dataset, in backticks."""
+    option = " --imagefolder FOLDER" if name in DATASETS and DATASETS[name].own else " --source FOLDER"
+    return f"`harness prepare {name}{'' if generated(name) else option}`"

@@ -1,0 +1,92 @@
+"""Check `harness prepare`, and the generation of datasets before a sweep."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.core.errors import DataError
+from harness.data.preparation.catalogue import READERS
+from harness.data.preparation.prepare_command import ready
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.planning.site import Site, read_site
+from harness.specs.datasets import DATASETS, REAL
+
+
+@pytest.fixture
+def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    """Return the settings for an empty results folder and an empty data folder."""
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    return read_site()
+
+
+@pytest.mark.usefixtures("read_here")
+def test_prepare_with_every_option(here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a single command can prepare a smaller copy of ImageNet with a user's own list of images."""
+    facts = DATASETS["imagenet-stand-in"]
+    READERS["imagenet"].write_stand_in(tmp_path / "official", facts)
+    names = [f"{path.name}\n" for path in sorted(tmp_path.glob("official/train/*/*"))]
+    (tmp_path / "few.txt").write_text("".join(names[::20]))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(DATASETS, "imagenet-256px", facts.__class__(**{**facts.__dict__, "store": "longest-side-80"}))
+        source = ["--source", str(tmp_path / "official"), "--skip-broken", "--list", f"simclr-1={tmp_path / 'few.txt'}"]
+        assert main(["prepare", "imagenet", "--longest-side", "256", *source]) == 0
+    told = capsys.readouterr().out
+    assert "converted to JPEG: longer side above 80 pixels" in told
+    assert f"simclr-1 lists {len(names[::20])} images" in told
+    manifest = json.loads((here.data / "imagenet-256px/manifest.json").read_text())
+    assert manifest["source"] == "official"
+    assert set(manifest["lists"]) > {"simclr-1", "balanced-1", "balanced-50", "train"}
+
+
+def test_the_list_of_datasets(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that `harness prepare` lists every dataset, its size, whether it is prepared and where to get it."""
+    assert main(["prepare", "digits"]) == 0
+    capsys.readouterr()
+    assert main(["prepare"]) == 0
+    told = capsys.readouterr().out
+    assert "digits: handwritten digits, 1797 images, 10 classes; prepared: digits\n" in told
+    assert "food101: Food-101, 101000 images, 101 classes; not prepared\n" in told
+    assert all(f"{name}: " in told for name in REAL)
+    assert told.count("from:") == len(REAL)
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        (["food101"], "--source FOLDER"),
+        (["--stand-in"], "name the dataset"),
+        (["food101", "--list", "mine"], "LIST=FILE"),
+        (["food101", "--longest-side", "0"], "at least 1"),
+        (["food102"], "did you mean 'food101'"),
+    ],
+)
+def test_invalid_commands(command: list[str], words: str, here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that an invalid command gives exit code 2 and a one-sentence error."""
+    assert main(["prepare", *command]) == 2
+    told = capsys.readouterr()
+    assert words in told.err
+    assert told.err.count("\n") == 1
+
+
+def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
+    """Check that a sweep generates small stand-in datasets itself, and names the command that prepares a real one."""
+    ready({"flowers-stand-in"}, here.data, lambda _: None)
+    assert (here.data / "flowers-stand-in/manifest.json").exists()
+    with pytest.raises(DataError, match=r"harness prepare flowers --source FOLDER"):
+        ready({"flowers"}, here.data, lambda _: None)
+
+
+@pytest.mark.long
+def test_an_endless_list_is_refused(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the child process that reads lists accepts a valid list, and refuses a file without an end."""
+    assert main(["prepare", "digits"]) == 0
+    few, number = here.data / "few.txt", open_dataset("digits", here.data).numbers("train")[0]
+    few.write_text((here.data / "digits" / "names.txt").read_text().splitlines()[number])
+    assert main(["prepare", "digits", "--list", f"few={few}", "--list", "endless=/dev/zero"]) == 2
+    assert "/dev/zero is larger than" in capsys.readouterr().err
+    assert (here.data / "digits" / "lists" / "few.npy").exists()
