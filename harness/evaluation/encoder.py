@@ -11,6 +11,7 @@ from PIL.Image import Image
 from torch import Tensor, nn
 
 from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import centre_whole
 from harness.evaluation.feature_cache import BATCH, in_float32
 from harness.models.resnet import ResNet
@@ -55,7 +56,7 @@ class Encoder(nn.Module):
         """Preprocess images of the same size, given as uint8 (N, H, W, 3)."""
         height, width = (np.full(len(pixels), side) for side in pixels.shape[1:3])
         whole = centre_whole(height, width)
-        return augment.views(augment.crop(pixels, whole, self.image_size), whole, IMAGENET_MEAN, IMAGENET_STD)
+        return augment.views(crop_and_resize(pixels, whole, self.image_size), whole, IMAGENET_MEAN, IMAGENET_STD)
 
 
 def _pixels(images: Images) -> list[Tensor]:

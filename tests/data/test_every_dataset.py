@@ -10,7 +10,7 @@ import pytest
 import torch
 from PIL import Image
 
-from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import Draws, centre
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import Stream
@@ -75,7 +75,7 @@ def one_epoch(dataset: Dataset, source: Source) -> None:
                 assert list(batch.targets) == [source.target(number) for number in numbers]
             owners = decoded(source.image(numbers[0]))
             height, width = (np.array([side]) for side in owners.shape[:2])
-            expected = augment.crop(owners[None], centre(height, width), SIZE)[0]
+            expected = crop_and_resize(owners[None], centre(height, width), SIZE)[0]
             # the pixel values of two decoders differ by up to 1, and some images have been converted to JPEG
             assert (batch.crops[0][0].float() - expected.float()).abs().mean() < 3
             seen += numbers

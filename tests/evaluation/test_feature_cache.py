@@ -15,6 +15,7 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor
 
 from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import unchanged
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.beton import Beton
@@ -73,7 +74,7 @@ def written_out(digits: Dataset, split: str, net: ResNet, size: int) -> tuple[Te
     zero, side = (np.full(len(indices), each) for each in (0, pixels.shape[1]))
     whole = unchanged(zero, zero, side, side)
     with torch.no_grad():
-        values = net.eval()(augment.by_torch(augment.crop(pixels, whole, size), whole, digits.mean, digits.std))
+        values = net.eval()(augment.by_torch(crop_and_resize(pixels, whole, size), whole, digits.mean, digits.std))
     return values, beton.labels[indices]
 
 

@@ -20,6 +20,7 @@ from torch import Tensor, nn
 
 from harness.config.expand import expand
 from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import draw
 from harness.data.loading.sampler import Stream
 from harness.data.storage.beton import Beton
@@ -214,7 +215,7 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     sides = {name: np.full(spec.batch, side) for name, side in zip(("height", "width"), pixels.shape[1:3], strict=True)}
     draws = draw(view, seed=spec.seed, epoch=epoch, index=chosen, view_number=0, **sides)
     assert bool(draws.jitter.any()) == changed
-    crops = augment.crop(pixels, draws, spec.data.image_size)
+    crops = crop_and_resize(pixels, draws, spec.data.image_size)
     views = augment.views(crops, draws, digits.mean, digits.std)
     assert torch.equal(labels, torch.from_numpy(beton.labels[chosen]))
     torch.testing.assert_close(features, frozen(encoder().eval(), views, "float32"), rtol=1e-5, atol=1e-5)

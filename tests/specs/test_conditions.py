@@ -10,7 +10,9 @@ import pytest
 import torch
 
 from harness.config.expand import expand
-from harness.data.augmentation.augment import blur_taps, by_torch, crop
+from harness.data.augmentation.augment import by_torch
+from harness.data.augmentation.crop import crop_and_resize
+from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import draw
 from harness.data.readers.digits import digits
 from harness.specs.pretraining import SMALLEST_BLURRED, Pretrain
@@ -35,7 +37,7 @@ def views_of(spec: Pretrain, pixels: torch.Tensor) -> torch.Tensor:
     made = []
     for number, view in enumerate((spec.data.views.first, spec.data.views.second)):
         draws = draw(view, seed=0, epoch=index * 0, index=index, view_number=number, height=height, width=width)
-        made.append(by_torch(crop(pixels, draws, size), draws, (0.0,) * 3, (1.0,) * 3, torch.float64))
+        made.append(by_torch(crop_and_resize(pixels, draws, size), draws, (0.0,) * 3, (1.0,) * 3, torch.float64))
     return torch.stack(made)
 
 

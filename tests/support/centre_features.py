@@ -7,6 +7,7 @@ import torch
 from torch import Tensor
 
 from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import centre
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
@@ -19,6 +20,6 @@ def features_of(split: str, digits: Dataset, network: ResNet, size: int) -> tupl
     pixels = torch.from_numpy(beton.pixels(indices))
     height, width = (np.full(len(indices), side) for side in pixels.shape[1:3])
     draws = centre(height, width)
-    view = augment.views(augment.crop(pixels, draws, size), draws, digits.mean, digits.std)
+    view = augment.views(crop_and_resize(pixels, draws, size), draws, digits.mean, digits.std)
     with torch.no_grad():
         return network.eval()(view), beton.labels[indices]

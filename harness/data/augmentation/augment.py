@@ -3,16 +3,13 @@
 Crops are uint8 tensors in NHWC layout, and views are normalised float tensors in NCHW layout. Each operation is a pure
 function on float NCHW tensors with values in [0, 1] and takes at most one parameter per image. The functions work with
 any float type on any device. On GPUs, torch.compile combines the colour operations into a few kernels. On CPUs, if
-numba is installed, augment_numba.py and crop_numba.py replace the functions of this file, and tests check that the
-results agree.
+numba is installed, augment_numba.py replaces the functions of this file, and tests check that the results agree.
 """
 
 from __future__ import annotations
 
 import functools
-import importlib
 from collections.abc import Callable, Mapping
-from types import ModuleType
 
 import numpy as np
 import torch
@@ -20,12 +17,8 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from harness.core.devices import compiles_kernels, copied_together
+from harness.data.augmentation.filters import LUMA, blur_taps
 from harness.data.augmentation.random_params import Draws
-
-LUMA = (0.2989, 0.587, 0.114)
-KEYS_A = -0.5
-# The resizing kernel is tabulated at this many positions between two pixels, as in TensorFlow, which the paper used.
-KEYS_STEPS = 1024
 
 
 def views(
@@ -36,9 +29,8 @@ def views(
     The operations are applied in the order RandAugment, colour jitter, grayscale, blur, solarize, normalisation.
     `threads` is the number of CPU threads, and has no effect on GPUs.
     """
-    fast = _fast("augment_numba") if crops.device.type == "cpu" else None
-    if fast is not None:
-        return torch.from_numpy(fast.views(_operated(crops, draws).numpy(), draws, mean, std, threads))
+    if crops.device.type == "cpu" and (compiled := _compiled_views()):
+        return torch.from_numpy(compiled(_operated(crops, draws).numpy(), draws, mean, std, threads))
     return by_torch(crops, draws, mean, std)
 
 
@@ -70,15 +62,14 @@ def by_torch(
         return normalize(x.clamp_(0, 1), mean, std)
 
 
-def crop(pixels: Tensor, draws: Draws, size: int) -> Tensor:
-    """Cut the crop boxes in `draws` from uint8 images in NHWC layout, and resize each to `size` x `size` pixels."""
-    fast = _fast("crop_numba") if pixels.device.type == "cpu" else None
-    if fast is not None:
-        boxes = np.stack([draws.top, draws.left, draws.height, draws.width, draws.flip.astype(np.int64)], axis=1)
-        out = np.empty((len(pixels), size, size, 3), np.uint8)
-        fast.crop_all(pixels.contiguous().numpy(), boxes, out)
-        return torch.from_numpy(out)
-    return crop_float(pixels, draws, size).mul_(255).round_().to(torch.uint8).permute(0, 2, 3, 1).contiguous()
+@functools.cache
+def _compiled_views() -> Callable[..., np.ndarray] | None:
+    """Return the version of `views` that numba compiles; None if numba is not installed."""
+    try:
+        from harness.data.augmentation import augment_numba  # noqa: PLC0415 - imports numba, which GPUs do not need
+    except ImportError:
+        return None
+    return augment_numba.views
 
 
 def _operated(crops: Tensor, draws: Draws) -> Tensor:
@@ -87,33 +78,6 @@ def _operated(crops: Tensor, draws: Draws) -> Tensor:
     from harness.data.augmentation.randaugment import randaugment  # noqa: PLC0415 - few runs need torchvision
 
     return randaugment(crops, draws)
-
-
-@functools.cache
-def _fast(module: str) -> ModuleType | None:
-    """Import a module of operations that numba compiles; return None if numba is not installed."""
-    try:
-        return importlib.import_module(f"harness.data.augmentation.{module}")
-    except ImportError:
-        return None
-
-
-def crop_float(pixels: Tensor, draws: Draws, size: int) -> Tensor:
-    """Return crops as floats in [0, 1], resized bicubically without antialiasing; `draws` holds the crop boxes.
-
-    Bicubic resizing is linear and separable: a crop is the matrix product rows @ image @ columns^T, where `rows` and
-    `columns` hold the resizing weights of the two axes. A horizontal flip reverses the order of the columns.
-    """
-    batch, height, width, channels = pixels.shape
-    names = ("top", "height", "left", "width", "flip")
-    on = copied_together({name: getattr(draws, name) for name in names}, pixels.device)
-    rows = _resize(on["top"], on["height"], height, size)
-    columns = _resize(on["left"], on["width"], width, size)
-    columns = torch.where(on["flip"][:, None, None], columns.flip(1), columns)
-    x = torch.bmm(rows, pixels.reshape(batch, height, width * channels).float())
-    x = x.view(batch, size, width, channels).permute(0, 3, 1, 2).reshape(batch, channels * size, width)
-    x = torch.bmm(x, columns.transpose(1, 2))
-    return x.view(batch, channels, size, size).div_(255).clamp_(0, 1)
 
 
 # names of the fields of `Draws` that the function `colours` reads
@@ -196,11 +160,6 @@ def grayscale(x: Tensor) -> Tensor:
     return (x * _channels(LUMA, x)).sum(1, keepdim=True).repeat(1, 3, 1, 1)
 
 
-def blur_taps(size: int) -> int:
-    """Return the width of the blur kernel in pixels: about a tenth of the image size, and 23 for 224 pixels."""
-    return 2 * int(size / 20) + 1
-
-
 def blur(x: Tensor, sigma: Tensor, taps: int) -> Tensor:
     """Apply a Gaussian blur with `taps` weights along each axis; pixels outside the image count as zero."""
     batch, channels, height, width = x.shape
@@ -262,30 +221,3 @@ def _where(rows: Tensor, x: Tensor, operation: Callable[[Tensor], Tensor]) -> Te
     if len(rows) in (0, len(x)):
         return operation(x) if len(rows) else x
     return x.index_copy_(0, rows, operation(x.index_select(0, rows)))
-
-
-def _resize(start: Tensor, length: Tensor, source: int, size: int) -> Tensor:
-    """Return weights (batch, size, source) that resize `length` pixels of an axis, starting at `start`, to `size`.
-
-    The weights come from the cubic convolution kernel of Keys (1981) with a = -1/2. Output pixel i is a weighted sum of
-    the four source pixels around the position (i + 1/2) * length / size - 1/2. Pixels outside the crop are left out,
-    and the remaining weights are scaled so that their sum is 1.
-    """
-    device, begin, extent = start.device, start[:, None], length[:, None]
-    centres = (torch.arange(size, device=device)[None] + 0.5) * (extent / size) - 0.5
-    first = centres.floor()
-    taps = first.long()[..., None] + torch.arange(-1, 3, device=device)
-    inside = (taps >= 0) & (taps < extent[..., None])
-    between = ((centres - first) * KEYS_STEPS).round() / KEYS_STEPS
-    weights = _keys(between[..., None] - torch.arange(-1, 3, device=device)) * inside
-    weights = weights / weights.sum(-1, keepdim=True)
-    where = (taps + begin[..., None]).clamp_(0, source - 1)
-    return torch.zeros(len(start), size, source, device=device).scatter_add_(2, where, weights.float())
-
-
-def _keys(offset: Tensor) -> Tensor:
-    """Return the value of the cubic convolution kernel of Keys (1981) at distances of at most 2 pixels."""
-    d = offset.abs()
-    near = ((KEYS_A + 2) * d - (KEYS_A + 3)) * d * d + 1
-    far = KEYS_A * (((d - 5) * d + 8) * d - 4)
-    return torch.where(d <= 1, near, far)

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.augmentation.augment import LUMA, blur_taps
+from harness.data.augmentation.filters import LUMA, blur_taps
 from harness.data.augmentation.random_params import Draws
 from harness.data.native import simd
 from harness.data.native.jit_cache import kernel

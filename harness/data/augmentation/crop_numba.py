@@ -1,4 +1,4 @@
-"""Compiled CPU version of `augment.crop`, which processes an image on a single core.
+"""Compiled CPU version of crop.py, which processes an image on a single core.
 
 Four output rows are computed together. The source rows around each output row are blended first, and the columns
 afterwards. The four blended rows are stored interleaved, so that one vector instruction processes the same pixel of all
@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.augmentation.augment import KEYS_A, KEYS_STEPS
+from harness.data.augmentation.filters import KEYS_A, KEYS_STEPS
 from harness.data.native import simd
 from harness.data.native.jit_cache import kernel
 

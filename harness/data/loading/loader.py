@@ -27,7 +27,7 @@ from torch import Tensor
 from harness.core.devices import copied_together
 from harness.core.errors import DataError
 from harness.core.parallel_map import cores, in_order
-from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import Draws
 from harness.data.loading.batch import Batch, Drawer, Integers, Request, fill, requests, room
 from harness.data.storage.beton import Beton
@@ -152,7 +152,7 @@ class TorchReader:
         whole = decoded(self.beton, int(request.positions[row]))[None]
         for view, draws in zip(pixels[row], request.draws, strict=True):
             one = Draws(**{field.name: getattr(draws, field.name)[row : row + 1] for field in fields(Draws)})
-            view.copy_(augment.crop(whole, one, view.shape[1])[0])
+            view.copy_(crop_and_resize(whole, one, view.shape[1])[0])
         return image
 
 
@@ -193,4 +193,4 @@ class MemoryReader:
     def _crops(self, request: Request, size: int) -> Tensor:
         positions = copied_together({"positions": request.positions}, self.pixels.device)["positions"]
         images = self.pixels.index_select(0, positions)
-        return torch.stack([augment.crop(images, draws, size) for draws in request.draws], dim=1)
+        return torch.stack([crop_and_resize(images, draws, size) for draws in request.draws], dim=1)

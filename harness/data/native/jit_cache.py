@@ -12,9 +12,9 @@ from numba.core.caching import FunctionCache
 
 # These files contain constants or functions that may become part of compiled code.
 SOURCES = (
-    "augmentation/augment.py",
     "augmentation/augment_numba.py",
     "augmentation/crop_numba.py",
+    "augmentation/filters.py",
     "native/jit_cache.py",
     "native/simd.py",
     "native/turbojpeg.py",

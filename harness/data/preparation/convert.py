@@ -20,6 +20,7 @@ from harness.core.errors import DataError
 from harness.core.file_io import write_json
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.images import Encoded, encode
+from harness.data.storage import targets
 from harness.data.storage.beton import NOTHING, ROW, BetonWriter, Sample, Written
 from harness.data.storage.prepared_dataset import FORMAT, Numbers
 from harness.data.storage.source import SPLITS, Source
@@ -116,8 +117,6 @@ class Intake:
     def _read(self, number: int) -> tuple[Encoded, bytes]:
         encoded, target = encode(self.source.image(number), self.facts.store), self.source.target(number)
         if self.facts.record != "class":
-            from harness.data.storage import targets  # noqa: PLC0415 - few datasets need it
-
             try:
                 targets.check(self.facts.record, target, self.facts.classes, encoded.height, encoded.width)
             except DataError as error:

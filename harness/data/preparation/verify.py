@@ -11,6 +11,7 @@ from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.preparation.convert import Progress
 from harness.data.raw_files.images import fault
+from harness.data.storage import targets
 from harness.data.storage.beton import ENCODINGS, Beton
 from harness.data.storage.dataset_names import facts_of
 from harness.data.storage.prepared_dataset import (
@@ -140,8 +141,6 @@ class Check:
         wrong = fault(beton.image(position).tobytes(), height, width) if beton.encoding == ENCODINGS[0] else None
         if wrong or self.facts.record == "class":
             return wrong
-        from harness.data.storage import targets  # noqa: PLC0415 - few datasets need it
-
         try:
             targets.check(self.facts.record, beton.target(position), self.facts.classes, height, width)
         except DataError as error:

@@ -11,6 +11,8 @@ import torch
 from torch import Tensor
 
 from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize
+from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import Draws, centre, crop_flip, draw, unchanged
 from harness.specs.pretraining import View
 from tests.support import GOLDEN_FOLDER
@@ -20,7 +22,6 @@ MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 ZERO, ONE = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
 GOLDEN = GOLDEN_FOLDER
 VECTORS = np.load(GOLDEN / "augmentation.npz")
-CROPS = np.load(GOLDEN / "bicubic_crops.npz")
 IMAGES = torch.from_numpy(VECTORS["images"]).permute(0, 3, 1, 2)
 
 
@@ -43,7 +44,7 @@ def middle(batch: int) -> Draws:
 
 def views(pixels: Tensor, draws: Draws, size: int, mean: Channels = MEAN, std: Channels = STD) -> Tensor:
     """Crop, augment and normalise a batch of images."""
-    return augment.views(augment.crop(pixels, draws, size), draws, mean, std)
+    return augment.views(crop_and_resize(pixels, draws, size), draws, mean, std)
 
 
 def random_draws(view: View, batch: int, height: int, width: int) -> Draws:
@@ -91,43 +92,7 @@ def test_blur_equals_the_released_code(taps: int) -> None:
 
 def test_the_blur_has_23_taps_at_224_pixels() -> None:
     """Check that the blur has the paper's kernel width of 23 pixels at size 224, and that it shrinks with the image."""
-    assert [augment.blur_taps(size) for size in (224, 96, 32, 16)] == [23, 9, 3, 1]
-
-
-@pytest.mark.parametrize("size", [96, 32])
-@pytest.mark.parametrize("number", range(8))
-def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
-    """Check the resampling of crops, both up and down, against TensorFlow's bicubic resize."""
-    crop, expected = CROPS[f"crop{number}"], CROPS[f"resized{number}_{size}"]
-    found = augment.crop_float(torch.from_numpy(crop)[None], whole(1, *crop.shape[:2]), size)
-    np.testing.assert_allclose(found[0].permute(1, 2, 0).numpy(), expected, atol=1e-6)
-
-
-def test_a_crop_uses_no_pixel_outside_its_box(noise: np.ndarray, second_view: View) -> None:
-    """Check that resampling uses no pixel outside the crop, as if the crop had been cut out first."""
-    d = random_draws(second_view, len(noise), 24, 30)
-    found = augment.crop_float(torch.from_numpy(noise), replace(d, flip=np.zeros_like(d.flip)), 16)
-    for i, image in enumerate(noise):
-        cut = image[d.top[i] : d.top[i] + d.height[i], d.left[i] : d.left[i] + d.width[i]]
-        alone = augment.crop_float(torch.from_numpy(cut)[None], whole(1, *cut.shape[:2]), 16)
-        torch.testing.assert_close(found[i], alone[0], atol=1e-5, rtol=0)
-
-
-def test_a_flip_mirrors_the_crop(noise: np.ndarray) -> None:
-    """Check that a flipped crop is the exact mirror image of the same crop without a flip."""
-    d = whole(len(noise), 24, 30)
-    flipped = replace(d, flip=np.arange(len(noise)) % 2 == 0)
-    plain, mirrored = (augment.crop(torch.from_numpy(noise), each, 16) for each in (d, flipped))
-    assert torch.equal(mirrored[0::2], plain[0::2].flip(2))
-    assert torch.equal(mirrored[1::2], plain[1::2])
-
-
-def test_a_crop_that_keeps_its_size_equals_the_image(noise: np.ndarray) -> None:
-    """Check that resampling an image to its own size changes nothing, which requires half-pixel centres."""
-    square = torch.from_numpy(noise[:, :, :24])
-    found = augment.crop(square, whole(len(noise), 24, 24), 24)
-    assert found.dtype == torch.uint8
-    assert torch.equal(found, square)
+    assert [blur_taps(size) for size in (224, 96, 32, 16)] == [23, 9, 3, 1]
 
 
 def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: View) -> None:
@@ -135,7 +100,7 @@ def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: Vie
     view = replace(second_view, blur=0.5, solarize=0.5, grayscale=0.5)
     d = random_draws(view, len(noise), 24, 30)
     found = views(torch.from_numpy(noise), d, 40)
-    x = augment.crop(torch.from_numpy(noise), d, 40).permute(0, 3, 1, 2).double() / 255
+    x = crop_and_resize(torch.from_numpy(noise), d, 40).permute(0, 3, 1, 2).double() / 255
     for i in range(len(x)):
         one = x[i : i + 1]
         for number in d.order[i] if d.jitter[i] else ():
@@ -153,7 +118,7 @@ def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: Vie
 def test_views_are_in_the_layout_of_the_networks(noise: np.ndarray, second_view: View, blur: float) -> None:
     """Check that augmented images on a GPU are channels-last in memory, however many of them are blurred."""
     d = random_draws(replace(second_view, blur=blur), len(noise), 24, 30)
-    found = augment.by_torch(augment.crop(torch.from_numpy(noise), d, 40), d, MEAN, STD)
+    found = augment.by_torch(crop_and_resize(torch.from_numpy(noise), d, 40), d, MEAN, STD)
     assert found.is_contiguous(memory_format=torch.channels_last)
 
 
@@ -182,7 +147,7 @@ def test_views_do_not_depend_on_the_batch(noise: np.ndarray, second_view: View) 
 
     def crops(part: np.ndarray) -> Tensor:
         d = draw(second_view, seed=0, epoch=part * 0, index=part, view_number=1, height=24, width=30)
-        return augment.crop(torch.from_numpy(noise[part]), d, 16)
+        return crop_and_resize(torch.from_numpy(noise[part]), d, 16)
 
     split = torch.cat([crops(index[:5]), crops(index[5:6]), crops(index[6:])])
     assert (crops(index).int() - split.int()).abs().max() <= 1
@@ -193,7 +158,7 @@ def test_evaluation_only_resizes_and_normalizes(noise: np.ndarray) -> None:
     pixels = torch.from_numpy(noise)
     before = pixels.clone()
     found = views(pixels, middle(len(noise)), 16)
-    crops = augment.crop(pixels, middle(len(noise)), 16).permute(0, 3, 1, 2)
+    crops = crop_and_resize(pixels, middle(len(noise)), 16).permute(0, 3, 1, 2)
     expected = augment.normalize(crops.float() / 255, MEAN, STD)
     torch.testing.assert_close(found, expected)
     assert found.shape == (len(noise), 3, 16, 16)
@@ -220,8 +185,8 @@ def test_views_are_the_same_on_a_gpu(noise: np.ndarray, second_view: View) -> No
     """Check that CPU and GPU compute the same crops, to within 1, and the same views of equal crops."""
     d = random_draws(second_view, len(noise), 24, 30)
     pixels = torch.from_numpy(noise)
-    crops = augment.crop(pixels, d, 40)
-    assert (augment.crop(pixels.cuda(), d, 40).cpu().int() - crops.int()).abs().max() <= 1
+    crops = crop_and_resize(pixels, d, 40)
+    assert (crop_and_resize(pixels.cuda(), d, 40).cpu().int() - crops.int()).abs().max() <= 1
     found, truth = augment.views(crops.cuda(), d, ZERO, ONE).cpu(), augment.by_torch(crops, d, ZERO, ONE, torch.float64)
     agree(found, truth)
 
@@ -237,7 +202,7 @@ def test_views_agree_with_float64(noise: np.ndarray, second_view: View, size: in
     """Check that views computed in float32, with numba and with torch, agree with views computed in float64."""
     many = np.concatenate([noise] * 4)
     d = random_draws(replace(second_view, grayscale=0.3, blur=0.5, solarize=0.3), len(many), 24, 30)
-    crops = augment.crop(torch.from_numpy(many), d, size)
+    crops = crop_and_resize(torch.from_numpy(many), d, size)
     truth = augment.by_torch(crops, d, ZERO, ONE, torch.float64)
     agree(augment.views(crops, d, ZERO, ONE), truth)
     agree(augment.by_torch(crops, d, ZERO, ONE), truth)
@@ -246,7 +211,7 @@ def test_views_agree_with_float64(noise: np.ndarray, second_view: View, size: in
 def test_views_do_not_depend_on_the_threads(noise: np.ndarray, second_view: View) -> None:
     """Check that views do not depend on the number of threads among which a batch is divided."""
     d = random_draws(second_view, len(noise), 24, 30)
-    crops = augment.crop(torch.from_numpy(noise), d, 40)
+    crops = crop_and_resize(torch.from_numpy(noise), d, 40)
     assert torch.equal(augment.views(crops, d, MEAN, STD, threads=3), augment.views(crops, d, MEAN, STD))
 
 
@@ -263,6 +228,6 @@ def test_linear_training_views_are_crops_and_flips(noise: np.ndarray) -> None:
     """Check that the training views of linear evaluation have crops and flips but no colour operations."""
     d = random_draws(crop_flip((0.08, 1.0), 0.5), len(noise), 24, 30)
     found = views(torch.from_numpy(noise), d, 16)
-    crops = augment.crop(torch.from_numpy(noise), d, 16).permute(0, 3, 1, 2)
+    crops = crop_and_resize(torch.from_numpy(noise), d, 16).permute(0, 3, 1, 2)
     expected = augment.normalize(crops.float() / 255, MEAN, STD)
     torch.testing.assert_close(found, expected)

@@ -9,6 +9,7 @@ import pytest
 import torch
 
 from harness.data.augmentation import augment
+from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import ORDERS, Draws, draw
 from harness.specs.pretraining import View
 from tests.support import GOLDEN_FOLDER
@@ -34,7 +35,7 @@ def draws_of(view: View, batch: int) -> Draws:
 def truth(crops: np.ndarray, draws: Draws) -> np.ndarray:
     """Return the expected views before normalisation, computed in float64 with one operation at a time."""
     x = torch.from_numpy(crops).permute(0, 3, 1, 2).double() / 255
-    taps = augment.blur_taps(crops.shape[1])
+    taps = blur_taps(crops.shape[1])
     for i in range(len(x)):
         one = x[i : i + 1]
         for number in draws.order[i] if draws.jitter[i] else ():

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from PIL import Image
 
-from harness.data.augmentation import augment
+from harness.data.augmentation.crop import crop_and_resize_float
 from harness.data.augmentation.random_params import crop_flip, draw
 from tests.support import GOLDEN_FOLDER
 
@@ -29,7 +29,7 @@ def in_torch(pixels: np.ndarray, box: Box, size: int) -> np.ndarray:
     drawn = draw(crop_flip((1.0, 1.0), 0.0), seed=0, epoch=one, index=one, view_number=0, **shape)
     names = ("top", "left", "height", "width", "flip")
     drawn = replace(drawn, **{name: np.array([value]) for name, value in zip(names, box, strict=True)})
-    return augment.crop_float(torch.from_numpy(pixels)[None], drawn, size)[0].permute(1, 2, 0).numpy()
+    return crop_and_resize_float(torch.from_numpy(pixels)[None], drawn, size)[0].permute(1, 2, 0).numpy()
 
 
 def padded(pixels: np.ndarray) -> np.ndarray:

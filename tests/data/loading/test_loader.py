@@ -17,7 +17,6 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from harness.core.errors import DataError
-from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, centre, draw
 from harness.data.loading.batch import Batch, Drawer
 from harness.data.loading.loader import Loader, MemoryReader, TorchReader
@@ -116,7 +115,7 @@ def test_without_numba_the_crops_are_the_same(photos: Path, drawer: Drawer, monk
     """Check that crops computed with and without numba differ by at most 1 in each pixel value."""
     order = np.arange(BATCH)
     compiled = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, drawer))
-    monkeypatch.setattr(augment, "_fast", lambda _module: None)
+    monkeypatch.setattr("harness.data.augmentation.crop._compiled_crop", lambda: None)
     bare = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, drawer))
     assert (compiled.pixels.int() - bare.pixels.int()).abs().max() <= 1
 

@@ -44,5 +44,5 @@ def test_a_change_in_any_source_file_discards_the_cache(monkeypatch: pytest.Monk
     assert cache._index_key((), codegen) != before
     room = Path(jit_cache.__file__).parents[1]
     users = {str(path.relative_to(room)) for path in room.rglob("*.py") if "@kernel" in path.read_text()}
-    compiled_in = {"augmentation/augment.py", "native/jit_cache.py", "native/simd.py"}
+    compiled_in = {"augmentation/filters.py", "native/jit_cache.py", "native/simd.py"}
     assert users | compiled_in == set(jit_cache.SOURCES)

@@ -1,0 +1,13 @@
+"""Define the filters that the operations in torch and their compiled versions share."""
+
+from __future__ import annotations
+
+LUMA = (0.2989, 0.587, 0.114)
+KEYS_A = -0.5
+# The resizing kernel is tabulated at this many positions between two pixels, as in TensorFlow, which the paper used.
+KEYS_STEPS = 1024
+
+
+def blur_taps(size: int) -> int:
+    """Return the width of the blur kernel in pixels: about a tenth of the image size, and 23 for 224 pixels."""
+    return 2 * int(size / 20) + 1
