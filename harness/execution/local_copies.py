@@ -16,7 +16,8 @@ from typing import IO, Any
 
 from harness.core.errors import DataError
 from harness.core.units import format_bytes
-from harness.data.storage.prepared_dataset import Dataset, Manifest, open_dataset
+from harness.data.storage.manifest import Manifest
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run_observer import RunObserver
 

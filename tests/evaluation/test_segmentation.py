@@ -15,8 +15,8 @@ import torch.nn.functional as F
 from sklearn.metrics import jaccard_score
 
 from harness.data.loading.dense_loader import Scenes
-from harness.data.loading.loader import decoded
 from harness.data.loading.segmentation_crops import CentralCrop, MaskCrops
+from harness.data.loading.torch_reader import decoded
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset

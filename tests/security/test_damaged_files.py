@@ -38,13 +38,14 @@ from harness.config.sweeps import as_table, read_sweep
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
 from harness.data.preparation.catalogue import READERS, find_reader
-from harness.data.preparation.convert import Intake, examine
+from harness.data.preparation.check_source import examine
+from harness.data.preparation.convert import Intake
 from harness.data.preparation.prepare import prepare_own
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.images import FORMATS, encode
 from harness.data.readers import imagenet
 from harness.data.storage.dataset_names import facts_of
-from harness.data.storage.source import listed
+from harness.data.storage.splits import listed
 from harness.specs.datasets import STAND_IN
 from harness.tracking.results import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations

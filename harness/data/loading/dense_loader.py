@@ -14,7 +14,7 @@ from torch import Tensor
 
 from harness.core.parallel_map import cores, in_order
 from harness.data.augmentation import philox
-from harness.data.loading.loader import AHEAD, decoded
+from harness.data.loading.torch_reader import AHEAD, decoded
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 

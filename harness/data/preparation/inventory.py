@@ -7,7 +7,8 @@ from pathlib import Path
 
 from harness.core.errors import ConfigError, DataError
 from harness.data.storage.dataset_names import facts_of, generated
-from harness.data.storage.prepared_dataset import JOINED, load, open_dataset
+from harness.data.storage.manifest import load
+from harness.data.storage.prepared_dataset import JOINED, open_dataset
 
 OWNERS_VALID = ("official", "partition-1")  # values of `split_id` for datasets whose owner provides the split `valid`
 

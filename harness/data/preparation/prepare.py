@@ -7,13 +7,10 @@ renamed when it is complete. If a preparation is interrupted, the next `harness 
 
 from __future__ import annotations
 
-import errno
-import fcntl
 import re
 import shutil
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -22,31 +19,23 @@ from harness.core.errors import DataError
 from harness.core.file_io import write_durably
 from harness.core.units import format_bytes
 from harness.data.preparation.catalogue import find_reader, subset_percents
-from harness.data.preparation.convert import Intake, Journal, Progress, examine
+from harness.data.preparation.check_source import examine
+from harness.data.preparation.convert import Intake, Progress
+from harness.data.preparation.journal import Journal
+from harness.data.preparation.staging import Report, StagingFolders, explain_write_errors, lock_dataset
 from harness.data.raw_files.images import LIMITED
 from harness.data.readers.digits import digits
 from harness.data.readers.own import read_own
 from harness.data.storage.beton import ENCODINGS
 from harness.data.storage.dataset_names import check_own_name, facts_of, generated, prepare_command
-from harness.data.storage.prepared_dataset import (
-    BETONS,
-    FORMAT,
-    JOINED,
-    NAMES,
-    Manifest,
-    Numbers,
-    file_facts,
-    open_dataset,
-    save_list,
-    split_id,
-)
-from harness.data.storage.source import SPLITS, Source, balanced_subset, listed
+from harness.data.storage.manifest import FORMAT, Manifest, Numbers, file_facts, save_list, split_id
+from harness.data.storage.prepared_dataset import BETONS, JOINED, NAMES, open_dataset
+from harness.data.storage.source import SPLITS, Source
+from harness.data.storage.splits import balanced_subset, listed
 from harness.specs.datasets import DATASETS, Facts, find_own
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
-
-Report = Callable[[str], None]
 
 
 def quiet(_done: int, _total: int) -> None:
@@ -75,7 +64,7 @@ def prepare(
     if found:
         return found
     _check_source(name, source)
-    with _alone(name, directory, report) as scratch:
+    with lock_dataset(name, directory, report) as scratch:
         found = _already(name, directory, report)
         if found:
             return found
@@ -104,7 +93,7 @@ def prepare_own(
     check_own_name(name)
     source, facts = read_own(images, lambda line: report(f"{name}: {line}"))
     facts = replace(facts, store=f"{LIMITED}{longest_side}") if longest_side else facts
-    with _alone(name, directory, report) as scratch:
+    with lock_dataset(name, directory, report) as scratch:
         find_own(directory)
         if scratch.final.exists() and DATASETS.get(name) != facts:
             problem = f"{scratch.final} exists already, and was not prepared from the same images"
@@ -122,7 +111,7 @@ def add_list(name: str, directory: Path, title: str, file: Path, report: Report)
     """
     if not re.fullmatch(r"[a-z0-9][a-z0-9.-]*", title) or title in (*SPLITS, *JOINED) or title.startswith("balanced-"):
         raise DataError(f"a list cannot be named {title!r}; use lowercase letters, digits and dashes, as in simclr-1")
-    with _alone(name, directory, report):
+    with lock_dataset(name, directory, report):
         dataset = open_dataset(name, directory)
         names = (dataset.folder / NAMES).read_text().splitlines()
         numbers = listed(file, names, dataset.numbers("train+valid"))
@@ -131,55 +120,10 @@ def add_list(name: str, directory: Path, title: str, file: Path, report: Report)
                 report(f"{name}: the list {title} already exists")
                 return
             raise DataError(f"{dataset.folder} already has another list named {title}; choose another name")
-        with _writing(directory):
+        with explain_write_errors(directory):
             lists = {**dataset.manifest.lists, title: save_list(dataset.folder, title, numbers)}
             replace(dataset.manifest, lists=lists).save(dataset.folder)
     report(f"{name}: {title} lists {len(numbers)} images")
-
-
-@dataclass(frozen=True)
-class Scratch:
-    """The temporary folders that are used while a dataset is written."""
-
-    final: Path
-
-    @property
-    def new(self) -> Path:
-        """Return the folder in which the dataset is written; it gets its final name at the end."""
-        return self._named("partial")
-
-    @property
-    def old(self) -> Path:
-        """Return the temporary name for an existing version of the dataset that is being replaced."""
-        return self._named("old.partial")
-
-    @property
-    def official(self) -> Path:
-        """Return the folder for the files of a small generated dataset, which have the layout of the real dataset."""
-        return self._named("source.partial")
-
-    @property
-    def journal(self) -> Path:
-        """Return the folder in which the progress of an unfinished dataset is saved."""
-        return self._named("journal.partial")
-
-    def _named(self, suffix: str) -> Path:
-        return self.final.parent / f".{self.final.name}.{suffix}"
-
-    def clear(self) -> None:
-        """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
-        kept = (self.new, self.journal) if self.journal.exists() and self.new.exists() else ()
-        for path in {self.new, self.journal, self.old, self.official}.difference(kept):
-            if path.is_symlink():  # the user has stored the dataset in another place and linked to it
-                path.unlink()
-            elif path.exists():
-                shutil.rmtree(path)
-
-    def finish(self) -> None:
-        """Give the new folder its final name; if the dataset already exists, rename the existing folder first."""
-        if self.final.exists() or self.final.is_symlink():
-            self.final.rename(self.old)
-        self.new.rename(self.final)
 
 
 def _already(name: str, directory: Path, report: Report) -> Manifest | None:
@@ -208,40 +152,14 @@ def _check_source(name: str, source: Path | None) -> None:
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
 
 
-@contextmanager
-def _alone(name: str, directory: Path, report: Report) -> Iterator[Scratch]:
-    """Lock a dataset, so that no other process can prepare it at the same time, and yield its temporary folders."""
-    scratch = Scratch(directory / name)
-    with _writing(directory):
-        directory.mkdir(parents=True, exist_ok=True)
-        lock = (directory / f".{name}.lock").open("w")
-    with lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            report(f"{name}: waiting for another process that is preparing it")
-            fcntl.flock(lock, fcntl.LOCK_EX)
-        try:
-            scratch.clear()
-            yield scratch
-        finally:
-            scratch.clear()
-
-
-@contextmanager
-def _writing(directory: Path) -> Iterator[None]:
-    """Turn errors of the file system into a DataError that says what to do."""
-    try:
-        yield
-    except OSError as error:
-        full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-        remedy = "free some space" if full else "make it writable"
-        reason = "no space is left" if full else f"cannot be written ({error.strerror or error})"
-        raise DataError(f"{directory}: {reason}; {remedy}, or set HARNESS_DATA to another folder") from error
-
-
 def _prepare(
-    name: str, source: Source, origin: str, scratch: Scratch, report: Report, skip_broken: bool, progress: Progress
+    name: str,
+    source: Source,
+    origin: str,
+    scratch: StagingFolders,
+    report: Report,
+    skip_broken: bool,
+    progress: Progress,
 ) -> Manifest:
     facts, directory = facts_of(name), scratch.final.parent
     examine(name, source, facts)
@@ -253,7 +171,7 @@ def _prepare(
         for path in (scratch.journal, scratch.new):
             shutil.rmtree(path, ignore_errors=True)
     _check_space(name, intake, scratch, report)
-    with _writing(directory):
+    with explain_write_errors(directory):
         scratch.new.mkdir(exist_ok=True)
         manifest = _write(name, intake, journal, scratch.new, origin)
         wrong = manifest.mismatch(name, facts)
@@ -265,7 +183,7 @@ def _prepare(
     return manifest
 
 
-def _source(name: str, facts: Facts, scratch: Scratch, folder: Path | None) -> Source:
+def _source(name: str, facts: Facts, scratch: StagingFolders, folder: Path | None) -> Source:
     """Open a dataset in the form in which its owner distributes it.
 
     For a stand-in, which is a small imitation of a dataset, the files are generated first, and then read like the real
@@ -279,7 +197,7 @@ def _source(name: str, facts: Facts, scratch: Scratch, folder: Path | None) -> S
             raise DataError(f"{name}: its splits have the id {split_id(made.splits)}, not {facts.split_id}")
         return made
     reader = find_reader(name)
-    with _writing(scratch.official.parent):
+    with explain_write_errors(scratch.official.parent):
         scratch.official.mkdir()
         reader.write_stand_in(scratch.official, facts)
     return reader.read(scratch.official, facts)
@@ -296,7 +214,7 @@ def _ordered(source: Source, numbers: Numbers) -> Numbers:
     return source.quickest[np.isin(source.quickest, numbers)]
 
 
-def _check_space(name: str, intake: Intake, scratch: Scratch, report: Report) -> None:
+def _check_space(name: str, intake: Intake, scratch: StagingFolders, report: Report) -> None:
     numbers = _ordered(intake.source, np.concatenate([intake.source.splits[split] for split in SPLITS]))
     directory, written = scratch.final.parent, sum(path.stat().st_size for path in scratch.new.glob("*.beton"))
     needed, free = max(0, intake.estimated_bytes(numbers) - written), shutil.disk_usage(directory).free

@@ -17,7 +17,8 @@ from harness.data.preparation.verify import check
 from harness.data.readers import digits
 from harness.data.readers.own import MOST
 from harness.data.storage.dataset_names import facts_of, full_name, generated
-from harness.data.storage.prepared_dataset import FILE, open_dataset
+from harness.data.storage.manifest import FILE
+from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, find_own
 
 Say = Callable[[str], None]

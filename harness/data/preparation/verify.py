@@ -14,16 +14,8 @@ from harness.data.raw_files.images import fault
 from harness.data.storage import targets
 from harness.data.storage.beton import ENCODINGS, Beton
 from harness.data.storage.dataset_names import facts_of
-from harness.data.storage.prepared_dataset import (
-    BETONS,
-    NAMES,
-    Manifest,
-    Numbers,
-    file_facts,
-    list_file,
-    load,
-    load_list,
-)
+from harness.data.storage.manifest import Manifest, Numbers, file_facts, list_file, load, load_list
+from harness.data.storage.prepared_dataset import BETONS, NAMES
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import Facts
 

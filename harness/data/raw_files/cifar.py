@@ -21,7 +21,8 @@ from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, Numbers, home
 from harness.data.raw_files.images import FORMATS
 from harness.data.raw_files.synthetic import picture, put, samples
-from harness.data.storage.source import Source, hold_out_balanced, hold_out_random
+from harness.data.storage.source import Source
+from harness.data.storage.splits import hold_out_balanced, hold_out_random
 from harness.specs.datasets import Facts
 
 CIFAR_WHERE = (

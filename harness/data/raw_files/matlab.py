@@ -1,11 +1,10 @@
-"""Read arrays from MATLAB files, which are HDF5 files since version 7.3."""
+"""Read arrays from MATLAB files before version 7.3, after checking them for damage that would crash SciPy."""
 
 from __future__ import annotations
 
 import struct
 import zlib
 from collections.abc import Iterator
-from math import prod
 from pathlib import Path
 from typing import Any
 
@@ -63,33 +62,3 @@ def _check_array(array: memoryview, order: str) -> None:
     required = (5 if described & 0xFF == SPARSE else 3) + bool(described & COMPLEX)
     if len(parts) != required or any(kind not in NUMBERS for kind, _ in parts) or len(parts[0][1]) < 4:
         raise ValueError("an array is damaged")
-
-
-# the largest allowed number of bytes of an image with its depths, about 30 times as many as real images have
-FRAME_BYTES = 64_000_000
-
-
-def array_of(file: Any, field: str) -> Any:
-    """Return the array with this name in an open HDF5 file.
-
-    Raises KeyError if the array does not exist. Raises ValueError if the array is a link, or refers to data in another
-    file or array.
-    """
-    import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
-
-    link = file.get(field, getlink=True)
-    if link is None:
-        raise KeyError(f"it has no {field}")
-    if not isinstance(link, h5py.HardLink):
-        raise ValueError(f"{field} is a link")
-    found = file[field]
-    if not isinstance(found, h5py.Dataset) or found.external or found.is_virtual:
-        raise ValueError(f"{field} is not an array stored in the file")
-    return found
-
-
-def check_size(array: Any, count: int = 1) -> None:
-    """Raise ValueError if an array is too large for `count` images: a tiny file can claim to contain a huge array."""
-    claimed = max(array.nbytes, prod(array.chunks or ()) * array.dtype.itemsize)  # a chunk can be larger than the array
-    if claimed > count * FRAME_BYTES:
-        raise ValueError(f"an array claims {claimed / 1e6:.0f} MB, more than the limit for its images")

@@ -13,7 +13,8 @@ import numpy as np
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, Listing, home
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source, hold_out_balanced
+from harness.data.storage.source import Source
+from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
 TITLE = "Caltech-101"

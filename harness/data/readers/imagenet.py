@@ -18,10 +18,12 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.archives import Archive, located, members
+from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, Numbers, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source, last_by_md5
+from harness.data.raw_files.tar_members import Archive, members
+from harness.data.storage.source import Source
+from harness.data.storage.splits import last_by_md5
 from harness.specs.datasets import Facts
 
 TITLE = "ImageNet, ILSVRC 2012"

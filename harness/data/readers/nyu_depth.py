@@ -19,9 +19,10 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.matlab import array_of, check_size
+from harness.data.raw_files.hdf5 import array_of, check_size
 from harness.data.raw_files.synthetic import picture, samples
-from harness.data.storage.source import Source, hold_out_random
+from harness.data.storage.source import Source
+from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import Facts
 

@@ -17,9 +17,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.data.raw_files.folders import Folder, Numbers
-from harness.data.raw_files.matlab import array_of, check_size
+from harness.data.raw_files.hdf5 import array_of, check_size
 from harness.data.raw_files.synthetic import picture, samples
-from harness.data.storage.source import SPLITS, Source, hold_out_random
+from harness.data.storage.source import SPLITS, Source
+from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import Facts
 

@@ -12,7 +12,8 @@ from pathlib import Path
 from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, home, joined
 from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source, hold_out_balanced
+from harness.data.storage.source import Source
+from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
 TITLE = "Places365-Standard"

@@ -18,7 +18,8 @@ from harness.data.raw_files.archives import located
 from harness.data.raw_files.folders import Folder, joined
 from harness.data.raw_files.voc import CLASSES, SBD, VOC2012, VOC_WHERE, read_image_ids, unlabelled_rows
 from harness.data.raw_files.voc_synthetic import write_2012
-from harness.data.storage.source import Source, hold_out_random
+from harness.data.storage.source import Source
+from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import (
     decode_mask,
     encode_mask,

@@ -1,145 +1,21 @@
-"""Open prepared datasets, and read and write their manifests; the manifest is the last file to be written."""
+"""Open a prepared dataset, and find the images of its splits."""
 
 from __future__ import annotations
 
-import hashlib
-import json
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, fields
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from harness.core.errors import DataError
-from harness.core.file_io import write_durably
 from harness.data.storage.beton import Beton
-from harness.data.storage.dataset_names import facts_of, prepare_command
-from harness.data.storage.source import SPLITS
+from harness.data.storage.dataset_names import facts_of
+from harness.data.storage.manifest import Manifest, Numbers, load, load_list, prepare_remedy
 from harness.specs.datasets import Facts
 
-FORMAT = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
-FILE = "manifest.json"
 NAMES = "names.txt"
 BETONS = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
-
-Numbers = NDArray[np.int64]
-
-
-@dataclass(frozen=True, kw_only=True)
-class Manifest:
-    """The description of a prepared dataset, stored as JSON in its folder.
-
-    `counts` has the number of images in each split. If every image has one class, `class_counts` has the number of
-    images in each split and class. `images` records how many images were converted (for each original format), how many
-    are grey or small, and which were left out (name, split and reason). `lists` has the length and hash of every list
-    of images, and `files` has the size and hash of every file. `source` is the name of the folder with the original
-    files.
-    """
-
-    dataset: str
-    version: int
-    format: int
-    split_id: str
-    record: str
-    store: str
-    encoding: str
-    classes: list[str]
-    counts: dict[str, int]
-    class_counts: dict[str, list[int]]
-    images: dict[str, Any]
-    lists: dict[str, dict[str, Any]]
-    files: dict[str, dict[str, Any]]
-    source: str
-
-    def save(self, folder: Path) -> None:
-        """Write the manifest to its folder atomically. Unlike `write_json`, this keeps the order of the fields."""
-        write_durably(folder / FILE, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
-
-    def mismatch(self, name: str, facts: Facts) -> str | None:
-        """Describe the first property in which the manifest differs from `facts`; return None if there is none.
-
-        If broken images were left out, the number of images is smaller, which does not count as a difference.
-        """
-        skipped = [one["split"] for one in self.images["skipped"]]
-        pairs = [
-            ("dataset", self.dataset, name),
-            ("version", self.version, facts.version),
-            ("split_id", self.split_id, facts.split_id),
-            ("store", self.store, facts.store),
-            ("record", self.record, facts.record),
-            ("number of classes", len(self.classes), facts.classes),
-            *(
-                (f"number of {split} images", self.counts[split], facts.images(split) - skipped.count(split))
-                for split in SPLITS
-            ),
-        ]
-        return next((f"its {what} is {found}, not {wanted}" for what, found, wanted in pairs if found != wanted), None)
-
-
-def load(folder: Path, name: str, facts: Facts) -> Manifest:
-    """Read the manifest in a folder; raise DataError if it is missing or belongs to another dataset or version."""
-    path = folder / FILE
-    try:
-        content: dict[str, Any] = json.loads(path.read_text())
-        found = content.get("format", 1)  # manifests of the first version do not state a version
-        if found == FORMAT:
-            made = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
-            wrong = made.mismatch(name, facts)
-        else:
-            wrong = f"it was prepared by another version of the harness (format {found}, not {FORMAT})"
-    except FileNotFoundError as error:
-        raise DataError(f"{name} has not been prepared: there is no {path}", _remedy(name)) from error
-    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-        raise DataError(f"{path} cannot be read ({type(error).__name__}: {error})", _remedy(name)) from error
-    if wrong:
-        raise DataError(f"{folder}: {wrong}", _remedy(name))
-    return made
-
-
-def _remedy(name: str) -> str:
-    return f"run {prepare_command(name)}"
-
-
-def save_list(folder: Path, name: str, numbers: Numbers) -> dict[str, Any]:
-    """Write a list of images, given by their numbers, and return its entry for the manifest."""
-    write_durably(list_file(folder, name), lambda file: np.save(file, numbers.astype("<i8")))
-    return {"images": len(numbers), "sha256": hash_of(numbers)}
-
-
-def load_list(folder: Path, manifest: Manifest, name: str) -> Numbers:
-    """Load a list of images, given by their numbers; raise DataError if the file is missing or has changed."""
-    path = list_file(folder, name)
-    try:
-        numbers = np.load(path, allow_pickle=False)
-    except (OSError, ValueError, EOFError) as error:
-        raise DataError(f"{path} cannot be read ({error})", _remedy(manifest.dataset)) from error
-    if hash_of(numbers) != manifest.lists[name]["sha256"]:
-        raise DataError(f"{path} has changed since it was written", _remedy(manifest.dataset))
-    return numbers.astype(np.int64)
-
-
-def list_file(folder: Path, name: str) -> Path:
-    """Return the path of the file that contains a list of images."""
-    return folder / "lists" / f"{name}.npy"
-
-
-def hash_of(numbers: Numbers) -> str:
-    """Return the sha256 of a list of numbers, which does not depend on how the list is stored."""
-    return hashlib.sha256(numbers.astype("<i8").tobytes()).hexdigest()
-
-
-def file_facts(path: Path) -> dict[str, Any]:
-    """Return the manifest's entry for a file: its size and sha256."""
-    with path.open("rb") as file:
-        return {"bytes": path.stat().st_size, "sha256": hashlib.file_digest(file, "sha256").hexdigest()}
-
-
-def split_id(splits: Mapping[str, Numbers]) -> str:
-    """Return an identifier of the splits: 16 hexadecimal digits of the sha256 of their lists of images."""
-    lists = {split: [int(number) for number in splits[split]] for split in SPLITS}
-    return hashlib.sha256(json.dumps(lists, separators=(",", ":")).encode()).hexdigest()[:16]
 
 
 JOINED = {"train+valid": ("train", "valid")}
@@ -230,9 +106,9 @@ def open_dataset(name: str, directory: Path) -> Dataset:
         size = (folder / file).stat().st_size if (folder / file).exists() else None
         if size != stated["bytes"]:
             wrong = "is missing" if size is None else f"has {size} bytes, not {stated['bytes']}"
-            raise DataError(f"{folder / file} {wrong}", _remedy(name))
+            raise DataError(f"{folder / file} {wrong}", prepare_remedy(name))
     for file in sorted(set(BETONS.values())):
         held, wanted = len(Beton(folder / file)), sum(found.counts[split] for split in BETONS if BETONS[split] == file)
         if held != wanted:
-            raise DataError(f"{folder / file} holds {held} images, not {wanted}", _remedy(name))
+            raise DataError(f"{folder / file} holds {held} images, not {wanted}", prepare_remedy(name))
     return Dataset(folder, found, facts)

@@ -19,8 +19,10 @@ from hypothesis import strategies as st
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import Draws, centre, draw
 from harness.data.loading.batch import Batch, Drawer
-from harness.data.loading.loader import Loader, MemoryReader, TorchReader
+from harness.data.loading.loader import Loader
+from harness.data.loading.memory_reader import MemoryReader
 from harness.data.loading.sampler import Stream
+from harness.data.loading.torch_reader import TorchReader
 from harness.data.raw_files.synthetic import jpeg, picture
 from harness.data.storage.beton import Beton, Sample, write
 from harness.data.storage.prepared_dataset import Dataset

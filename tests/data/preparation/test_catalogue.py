@@ -8,7 +8,7 @@ import pytest
 
 from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS, find_reader, original_name
-from harness.data.preparation.convert import examine
+from harness.data.preparation.check_source import examine
 from harness.data.storage.dataset_names import facts_of
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import DATASETS, LONGEST_SIDES, REAL, STAND_IN, STAND_IN_PER_CLASS

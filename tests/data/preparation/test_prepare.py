@@ -19,13 +19,15 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation import convert
+from harness.data.preparation import journal
 from harness.data.preparation import prepare as room
 from harness.data.preparation.catalogue import READERS
+from harness.data.preparation.journal import Journal
 from harness.data.preparation.prepare import add_list, prepare
 from harness.data.raw_files.synthetic import jpeg, picture, png
 from harness.data.storage.beton import Beton
-from harness.data.storage.prepared_dataset import hash_of, open_dataset
+from harness.data.storage.manifest import hash_of
+from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import Image, Source
 from harness.specs.datasets import DATASETS, Facts
 from tests.support import small_disk
@@ -270,8 +272,8 @@ KILLED = """
     import os, signal, sys
     from itertools import count
     from pathlib import Path
-    from harness.data.preparation import convert, prepare as room
-    source, asked, convert.SAVED_EVERY = room.digits(), count(), int(sys.argv[3])
+    from harness.data.preparation import journal, prepare as room
+    source, asked, journal.SAVED_EVERY = room.digits(), count(), int(sys.argv[3])
     def image(number):
         if next(asked) == int(sys.argv[2]):
             os.kill(os.getpid(), signal.SIGKILL)
@@ -313,7 +315,7 @@ def test_a_preparation_is_not_resumed_with_other_images(
     owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a preparation is not resumed if the images have changed: the part saved earlier is deleted."""
-    monkeypatch.setattr(convert, "SAVED_EVERY", 2)
+    monkeypatch.setattr(journal, "SAVED_EVERY", 2)
     monkeypatch.setattr(room, "_check_space", lambda *_: None)  # skip a check that would read the damaged image
     owner.images[9] = b""
     with pytest.raises(DataError, match=r"images/9\.jpg"):
@@ -352,9 +354,9 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
 @pytest.mark.parametrize("file", ["train.beton", "test.beton", "manifest.json"])
 def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a failure while writing any file leaves neither a dataset nor temporary files."""
-    store = convert.Journal.store
+    store = Journal.store
 
-    def failing_store(self: convert.Journal, path: Path, *rest: Any) -> None:
+    def failing_store(self: Journal, path: Path, *rest: Any) -> None:
         if path.name == file:
             path.write_bytes(b"half")
             raise OSError(28, "No space left on device")
@@ -363,7 +365,7 @@ def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monke
     def failing_save(*_: object) -> None:
         raise OSError(30, "Read-only file system")
 
-    monkeypatch.setattr(convert.Journal, "store", failing_store)
+    monkeypatch.setattr(Journal, "store", failing_store)
     if file == "manifest.json":
         monkeypatch.setattr(room.Manifest, "save", failing_save)
     with pytest.raises(DataError, match=r"no space is left|cannot be written"):

@@ -14,7 +14,7 @@ from harness.cli import main
 from harness.data.preparation.prepare import prepare
 from harness.data.preparation.verify import check
 from harness.data.storage.beton import FIELD, HEADER, SAMPLE, SAMPLES_AT, Beton
-from harness.data.storage.prepared_dataset import FILE, file_facts, hash_of
+from harness.data.storage.manifest import FILE, file_facts, hash_of
 
 NAME = "voc2012-stand-in"  # a dataset with segmentation masks
 

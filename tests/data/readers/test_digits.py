@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from harness.data.readers.digits import digits, divide, enlarge
-from harness.data.storage.prepared_dataset import split_id
+from harness.data.storage.manifest import split_id
 from harness.data.storage.source import Source
 from harness.specs.datasets import DATASETS
 

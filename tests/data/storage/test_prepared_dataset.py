@@ -90,7 +90,7 @@ def test_a_dataset_of_the_older_format_is_prepared_again(copy: Path) -> None:
     """Check that a dataset in an outdated format is refused, and that `prepare` replaces this dataset."""
     path = copy / "digits" / "manifest.json"
     content = json.loads(path.read_text())
-    path.write_text(json.dumps({name: content[name] for name in ("dataset", "version", "counts")}))
+    path.write_text(json.dumps({"format": 1, **{name: content[name] for name in ("dataset", "version", "counts")}}))
     with pytest.raises(DataError, match="prepared by another version of the harness"):
         open_dataset("digits", copy)
     prepare("digits", copy, silent)

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.core.errors import DataError
-from harness.data.storage.source import balanced_subset, hold_out_balanced, hold_out_random, last_by_md5, listed
+from harness.data.storage.splits import balanced_subset, hold_out_balanced, hold_out_random, last_by_md5, listed
 
 SETS = st.lists(st.tuples(st.text("ab/é_", min_size=1, max_size=6), st.integers(0, 3)), unique_by=lambda row: row[0])
 NAMES = [f"n{label:02d}/{label}_{number}.JPEG" for label in range(4) for number in range(10 + 5 * label)]

@@ -1,0 +1,38 @@
+"""Read batches from a small dataset of uncompressed images that is kept in the memory of the training device."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from harness.core.devices import copied_together
+from harness.data.augmentation.crop import crop_and_resize
+from harness.data.loading.batch import Batch, Drawer, Integers, Request, fill, requests
+from harness.data.storage.beton import Beton
+
+
+class MemoryReader:
+    """Keeps all images of a .beton file in memory as one tensor."""
+
+    def __init__(self, beton: Beton, device: torch.device) -> None:
+        self.beton = beton
+        self.pixels = torch.from_numpy(beton.pixels(np.arange(len(beton)))).to(device)
+
+    def batches(self, order: Integers, batch: int, size: int, drawer: Drawer) -> Generator[Batch, None, None]:
+        """Yield the crops of the images at the positions in `order` in batches.
+
+        Each batch is computed when it is needed.
+        """
+        for request in requests(self.beton, order, batch, drawer):
+            yield fill(self.beton, request, self._crops(request, size))
+
+    def close(self) -> None:
+        """Do nothing, because this reader has no threads."""
+
+    def _crops(self, request: Request, size: int) -> Tensor:
+        positions = copied_together({"positions": request.positions}, self.pixels.device)["positions"]
+        images = self.pixels.index_select(0, positions)
+        return torch.stack([crop_and_resize(images, draws, size) for draws in request.draws], dim=1)

@@ -1,0 +1,68 @@
+"""Read batches with torchvision in several threads, where FFCV is not installed."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import fields
+
+import torch
+from torch import Tensor
+
+from harness.core.errors import DataError
+from harness.core.parallel_map import in_order
+from harness.data.augmentation.crop import crop_and_resize
+from harness.data.augmentation.random_params import Draws
+from harness.data.loading.batch import Batch, Drawer, Integers, Request, fill, requests, room
+from harness.data.storage.beton import Beton
+
+AHEAD = 2  # number of batches that are prepared in advance
+
+
+class TorchReader:
+    """Reads batches with torchvision. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
+
+    def __init__(self, beton: Beton, threads: int) -> None:
+        self.beton = beton
+        self.pool = ThreadPoolExecutor(threads, thread_name_prefix="crops")
+
+    def batches(self, order: Integers, batch: int, size: int, drawer: Drawer) -> Generator[Batch, None, None]:
+        """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
+
+        def images() -> Iterator[tuple[Request, int, Tensor]]:
+            for request in requests(self.beton, order, batch, drawer):
+                pixels = room(request, size)
+                yield from ((request, row, pixels) for row in range(len(request.positions)))
+
+        for request, row, pixels in in_order(self.pool, self._crop, images(), AHEAD * batch):
+            if row == len(request.positions) - 1:
+                yield fill(self.beton, request, pixels)
+
+    def close(self) -> None:
+        """Stop the threads that decode images."""
+        self.pool.shutdown(cancel_futures=True)
+
+    def _crop(self, image: tuple[Request, int, Tensor]) -> tuple[Request, int, Tensor]:
+        """Decode one image of a batch, and write the crops for all its views into the pixels of the batch."""
+        request, row, pixels = image
+        whole = decoded(self.beton, int(request.positions[row]))[None]
+        for view, draws in zip(pixels[row], request.draws, strict=True):
+            one = Draws(**{field.name: getattr(draws, field.name)[row : row + 1] for field in fields(Draws)})
+            view.copy_(crop_and_resize(whole, one, view.shape[1])[0])
+        return image
+
+
+def decoded(beton: Beton, position: int) -> Tensor:
+    """Return the pixels of an image as uint8 (H, W, 3); JPEG files are decoded with the exact DCT, which is slower."""
+    data = torch.from_numpy(beton.image(position).copy())
+    if beton.encoding == "rgb":
+        return data.view(int(beton.heights[position]), int(beton.widths[position]), 3)
+    from torchvision.io import ImageReadMode, decode_jpeg  # noqa: PLC0415 - takes seconds, and few runs need it
+
+    try:
+        return decode_jpeg(data, mode=ImageReadMode.RGB).permute(1, 2, 0)
+    except RuntimeError as error:
+        raise DataError(
+            f"{beton.path}: image {beton.indices[position]} cannot be decoded ({error}); "
+            f"run `harness prepare {beton.path.parent.name} --check`"
+        ) from error

@@ -1,0 +1,92 @@
+"""Let one process at a time write a dataset, in temporary folders that get their final name at the end."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness.core.errors import DataError
+
+Report = Callable[[str], None]
+
+
+@dataclass(frozen=True)
+class StagingFolders:
+    """The temporary folders that are used while a dataset is written."""
+
+    final: Path
+
+    @property
+    def new(self) -> Path:
+        """Return the folder in which the dataset is written; it gets its final name at the end."""
+        return self._named("partial")
+
+    @property
+    def old(self) -> Path:
+        """Return the temporary name for an existing version of the dataset that is being replaced."""
+        return self._named("old.partial")
+
+    @property
+    def official(self) -> Path:
+        """Return the folder for the files of a small generated dataset, which have the layout of the real dataset."""
+        return self._named("source.partial")
+
+    @property
+    def journal(self) -> Path:
+        """Return the folder in which the progress of an unfinished dataset is saved."""
+        return self._named("journal.partial")
+
+    def _named(self, suffix: str) -> Path:
+        return self.final.parent / f".{self.final.name}.{suffix}"
+
+    def clear(self) -> None:
+        """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
+        kept = (self.new, self.journal) if self.journal.exists() and self.new.exists() else ()
+        for path in {self.new, self.journal, self.old, self.official}.difference(kept):
+            if path.is_symlink():  # the user has stored the dataset in another place and linked to it
+                path.unlink()
+            elif path.exists():
+                shutil.rmtree(path)
+
+    def finish(self) -> None:
+        """Give the new folder its final name; if the dataset already exists, rename the existing folder first."""
+        if self.final.exists() or self.final.is_symlink():
+            self.final.rename(self.old)
+        self.new.rename(self.final)
+
+
+@contextmanager
+def lock_dataset(name: str, directory: Path, report: Report) -> Iterator[StagingFolders]:
+    """Lock a dataset, so that no other process can prepare it at the same time, and yield its temporary folders."""
+    scratch = StagingFolders(directory / name)
+    with explain_write_errors(directory):
+        directory.mkdir(parents=True, exist_ok=True)
+        lock = (directory / f".{name}.lock").open("w")
+    with lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            report(f"{name}: waiting for another process that is preparing it")
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        try:
+            scratch.clear()
+            yield scratch
+        finally:
+            scratch.clear()
+
+
+@contextmanager
+def explain_write_errors(directory: Path) -> Iterator[None]:
+    """Turn errors of the file system into a DataError that says what to do."""
+    try:
+        yield
+    except OSError as error:
+        full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+        remedy = "free some space" if full else "make it writable"
+        reason = "no space is left" if full else f"cannot be written ({error.strerror or error})"
+        raise DataError(f"{directory}: {reason}; {remedy}, or set HARNESS_DATA to another folder") from error
