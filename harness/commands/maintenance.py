@@ -1,36 +1,7 @@
 """Commands that manage site settings, datasets, imported encoders and stored runs, and fill and show MLflow."""
 
 from __future__ import annotations
-from collections.abc import Sequence
-from harness.commands.report import open_store
-from harness.commands.request import addressed_run
-from harness.commands.request import all_plans
-from harness.commands.request import with_seed
-from harness.commands.screen import say
-from harness.commands.screen import warn
-from harness.config.site_settings import VARIABLES
-from harness.config.site_settings import settings
-from harness.core.errors import ConfigError
-from harness.core.errors import masked
-from harness.core.from_dict import unknown
-from harness.core.limited_process import room_for
-from harness.core.limited_process import run_limited
-from harness.planning.plan import Plan
-from harness.planning.site import Site
-from harness.planning.site import read_site
-from harness.tracking import garbage_collection
-from harness.tracking.git_commit import current_commit
-from harness.tracking.results import Live
-from harness.tracking.results import runs_page
-from harness.tracking.results import write_results_file
-from harness.tracking.store import ARTIFACTS
-from harness.tracking.store import Store
-from harness.tracking.store import StoreError
-from harness.tracking.store import Stored
-from harness.tracking.sync import sync
-from harness.tracking.sync import sync_cached
-from pathlib import Path
-from typing import Any
+
 import os
 import signal
 import socket
@@ -38,6 +9,24 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from harness.commands.report import open_store
+from harness.commands.request import addressed_run, all_plans, with_seed
+from harness.commands.screen import say, warn
+from harness.config.site_settings import VARIABLES, settings
+from harness.core.errors import ConfigError, masked
+from harness.core.from_dict import unknown
+from harness.core.limited_process import room_for, run_limited
+from harness.planning.plan import Plan
+from harness.planning.site import Site, read_site
+from harness.tracking import garbage_collection
+from harness.tracking.git_commit import current_commit
+from harness.tracking.results import Live, runs_page, write_results_file
+from harness.tracking.store import ARTIFACTS, Store, Stored, StoreError
+from harness.tracking.sync import sync, sync_cached
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, because the web interface has no password
 

@@ -37,8 +37,6 @@ SAMPLE = np.dtype([("image", REGION), ("target", REGION), *((name, "<i8") for na
 # the metadata of an image, and the CRC-32 of the image and its target
 ROW = np.dtype([("sample", SAMPLE), ("checksum", "<u4")])
 PLACE = np.dtype([("sample", "<u8"), ("start", "<u8"), ("size", "<u8")])
-
-CHECKED = 1  # value that marks a file with checksums, at a place in the header that FFCV ignores
 SAMPLES_AT = HEADER.itemsize + (1 + len(FIELDS)) * FIELD.itemsize  # where the metadata of the images begins in the file
 
 _open: weakref.WeakSet[Beton] = weakref.WeakSet()
@@ -55,7 +53,7 @@ class DamagedError(DataError):
 def forget_checks() -> None:
     """Let all open files check each image again when it is next read; files stay open from one run to the next."""
     for beton in _open:
-        beton._unread.fill(len(beton._checksums) > 0)
+        beton._unread.fill(True)
 
 
 class Beton:
@@ -81,7 +79,7 @@ class Beton:
         self._target_starts, self._target_sizes = _placed(samples["target"])
         self._check(int(header["table"]))
         self._checksums = self._verified(samples, int(header["table"]))
-        self._unread = np.full(len(samples), len(self._checksums) > 0)
+        self._unread = np.full(len(samples), True)
         _open.add(self)
 
     def __len__(self) -> int:
@@ -174,12 +172,7 @@ class Beton:
             raise self._broken("its images overlap or lie outside the file")
 
     def _verified(self, samples: NDArray, table: int) -> NDArray[np.uint32]:
-        """Return the checksums of all images, after verifying the checksum of the labels and sizes.
-
-        A file that an earlier version has written has no checksums; the result is then empty.
-        """
-        if self._read(FIELD, HEADER.itemsize, 1)[0]["arguments"][0] != CHECKED:
-            return np.zeros(0, np.uint32)
+        """Return the checksums of all images, after verifying the checksum of the labels and sizes."""
         count = len(samples) + 1
         checksums = self._read(np.dtype("<u4"), table - 4 * count, count).astype(np.uint32)
         if zlib.crc32(samples.tobytes()) != checksums[-1]:
@@ -340,5 +333,4 @@ def _header(encoding: str, samples: int, table: int) -> bytes:
     fields = np.zeros(1 + len(FIELDS), FIELD)
     for field, (name, kind) in zip(fields, ((encoding, BYTES), *FIELDS), strict=True):
         field["name"], field["type"] = name.encode(), kind
-    fields["arguments"][0, 0] = CHECKED
     return header.tobytes() + fields.tobytes()

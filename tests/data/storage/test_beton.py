@@ -17,8 +17,6 @@ from harness.core.errors import DataError
 from harness.data.storage.beton import FIELD, HEADER, SAMPLE, SAMPLES_AT, Beton, Sample, write
 from harness.data.storage.prepared_dataset import Dataset
 
-UNCHECKED = HEADER.itemsize + FIELD.fields["arguments"][1]  # the byte at this position is 0 if a file has no checksums
-
 
 def samples(count: int, largest: int, targets: bool = True, seed: int = 0) -> list[Sample]:
     """Return samples with random sizes and bytes; every third sample has no target."""
@@ -67,17 +65,6 @@ def test_changed_images_are_named(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(DataError, match=rf"a\.beton: these images have changed .*: {named}; if this is a copy"):
             damaged.verify(np.arange(30))
-
-
-def test_files_of_earlier_versions_have_no_checksums(tmp_path: Path) -> None:
-    """Check that images are read without verification if the file has no checksums."""
-    path = tmp_path / "a.beton"
-    write(path, "jpeg", samples(5, 50), 5)
-    whole = bytearray(path.read_bytes())
-    whole[UNCHECKED] = 0
-    whole[Beton(path).starts[0]] ^= 1
-    path.write_bytes(whole)
-    Beton(path).verify(np.arange(5))
 
 
 def test_raw_images_are_returned_as_pixels(tmp_path: Path) -> None:
