@@ -19,7 +19,8 @@ from harness.commands.sweep import composed, declare
 from harness.config.members import Expansion, Member
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
-from harness.reporting.tables.aggregate import SeedResult, build_table, collect
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import SeedResult, collect
 from harness.specs.base import Subject, subject_of
 from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import MetricLog

@@ -119,7 +119,7 @@ def _numbers(
 
 def _row(metric: Metric, first: Collection[float], second: Collection[float]) -> list[str]:
     """Return the means, their difference with its interval, and the numbers of seeds, as text."""
-    from harness.reporting.tables.equivalence import welch_interval  # noqa: PLC0415  # scipy takes a second to import
+    from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
 
     means = mean(first), mean(second)
     interval = welch_interval(first, second)

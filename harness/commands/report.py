@@ -35,8 +35,11 @@ from harness.reporting.layouts.protocol_tables import Prepared
 from harness.reporting.layouts.sweep_layout import sweep_layout
 from harness.reporting.layouts.table_layout import Layout, read_layout
 from harness.reporting.provenance import explanation, lines, tree
-from harness.reporting.tables.aggregate import Table, build_table, collect
-from harness.reporting.tables.files import render_markdown, write_table
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.table import Table
+from harness.reporting.tables.write import write_table
 from harness.tracking.code_digest import by_other_code
 from harness.tracking.results import Live, Results, ResultsFile
 from harness.tracking.sqlite_store import store_at

@@ -18,7 +18,7 @@ from typing import Any, Literal
 from harness.config.declarations import project_root, read_as
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.from_dict import unknown
-from harness.reporting.tables.aggregate import Table
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
 # what a claim compares: a number, a cell (`5b:byol`), or the difference of two cells (`5b:byol - 5b:simclr`)

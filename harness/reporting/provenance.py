@@ -11,7 +11,8 @@ from urllib.parse import quote, urlsplit
 
 from harness.config.members import Expansion
 from harness.core.errors import masked
-from harness.reporting.tables.aggregate import Table, collect
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.table import Table
 from harness.specs.base import Spec
 from harness.specs.run_key import plain
 from harness.tracking.record import Record

@@ -30,7 +30,8 @@ from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.tables.aggregate import build_table, collect
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
 from harness.reporting.tables.footer import footer
 from harness.scheduling.driver import check_imported
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD

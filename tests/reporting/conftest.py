@@ -14,7 +14,9 @@ from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
 from harness.reporting.layouts.table_layout import Layout, read_layout
-from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.tracking.store import MemoryStore, Stored
 

@@ -24,8 +24,11 @@ from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
 from harness.reporting.layouts.table_layout import Layout, read_layout
 from harness.reporting.provenance import explanation
-from harness.reporting.tables.aggregate import CellNumber, Table, build_table, collect
-from harness.reporting.tables.files import write_table
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.table import Table
+from harness.reporting.tables.write import write_table
 from harness.tracking.record import Record
 from harness.tracking.results import Live, Results, ResultsFile, write_results_file
 from harness.tracking.sqlite_store import store_at

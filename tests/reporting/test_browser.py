@@ -12,7 +12,7 @@ import pytest
 from PIL import Image
 
 from harness.reporting.page import Report, write_page
-from harness.reporting.tables.grid import ours_text
+from harness.reporting.tables.number_text import ours_text
 from tests.support.programs.chromium import Chromium, find_chromium
 from tests.support.sample_report import Held, sample_report, table_of
 

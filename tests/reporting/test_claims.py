@@ -31,7 +31,8 @@ from harness.reporting.claims import (
     read_claims,
 )
 from harness.reporting.layouts.table_layout import Layout, layout_ids, read_layout
-from harness.reporting.tables.aggregate import Table, build_table
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.table import Table
 from tests.support import CHECKOUT
 
 TOP1 = "linear_imagenet.top1"

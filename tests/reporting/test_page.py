@@ -14,9 +14,9 @@ import pytest
 from harness.reporting.claims import Above, Claim, Judgement
 from harness.reporting.page import Drawing, Report, render_page, write_page
 from harness.reporting.provenance import server_address
-from harness.reporting.tables.aggregate import Table
-from harness.reporting.tables.files import render_csv
-from harness.reporting.tables.grid import paper_text
+from harness.reporting.tables.csv import render_csv
+from harness.reporting.tables.number_text import paper_text
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from tests.support.sample_report import Held, sample_report, table_of
 

@@ -11,7 +11,8 @@ import yaml
 
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.reporting.tables.files import _plain, tex
+from harness.reporting.tables.latex import tex
+from harness.reporting.tables.markdown import _plain
 from tests.support import CHECKOUT
 
 HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")

@@ -12,7 +12,9 @@ from harness.config.members import Expansion
 from harness.reporting.figures.learning_curves import Curves
 from harness.reporting.layouts.figure_layout import read_figure
 from harness.reporting.layouts.table_layout import Layout, read_layout
-from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import Point

@@ -13,7 +13,9 @@ from harness.config.expand import declared_cells, expand
 from harness.config.members import Member
 from harness.reporting.layouts.table_layout import Layout, layout_ids, read_layout
 from harness.reporting.page import Report
-from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import RandomEncoder
 from harness.specs.run_key import plain

@@ -14,7 +14,8 @@ from matplotlib.figure import Figure
 
 from harness.reporting.figures.matplotlib_figure import DPI, GREY, MARKERS, PAGE, PALETTE, saved
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.tables.aggregate import CellNumber, Table
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
 COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", "collapsed")

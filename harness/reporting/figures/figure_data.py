@@ -15,9 +15,9 @@ from harness.core.from_dict import unknown
 from harness.reporting.figures.learning_curves import Curve, Curves
 from harness.reporting.layouts.figure_layout import Dot, Figure, Look, Panel, Series, Through, read_figure
 from harness.reporting.layouts.table_layout import cells_of
-from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.footer import equal_here, replaced_settings
-from harness.reporting.tables.grid import settings_here
+from harness.reporting.tables.row_labels import settings_here
+from harness.reporting.tables.table import Table
 
 # states of a number that are described by other words in the note below a figure
 _WORDS = {"pending": "missing", "awaited": "in no table yet"}

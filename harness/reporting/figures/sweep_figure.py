@@ -15,7 +15,8 @@ from matplotlib.figure import Figure
 from harness.reporting.figures.matplotlib_figure import COLUMN, DPI, GREY, PAGE, PALETTE, PANEL, saved
 from harness.reporting.layouts.sweep_layout import TRIAL, SweepLayout
 from harness.reporting.layouts.table_layout import LabelValue, Row
-from harness.reporting.tables.aggregate import CellNumber, Table
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
 WIDE = 20  # if the largest value of a setting is at least this many times the smallest one, its axis is logarithmic

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 if TYPE_CHECKING:
-    from harness.reporting.tables.aggregate import Table
+    from harness.reporting.tables.table import Table
 
 FEWEST_ROWS = 4  # with fewer than four rows, a rank correlation says little
 RESAMPLINGS = 2000

@@ -1,4 +1,4 @@
-"""Compare our number with the paper's, by two one-sided tests with a margin, or with that of other runs.
+"""Test whether our number is equivalent to the paper's, by two one-sided tests with a margin.
 
 docs/verdicts.md gives the reasons for this method and for the margin.
 """
@@ -6,10 +6,10 @@ docs/verdicts.md gives the reasons for this method and for the margin.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
-from statistics import fmean, mean, stdev
+from statistics import fmean, stdev
 from typing import Literal
 
 from scipy import special
@@ -127,22 +127,3 @@ def half_width(spread: float, seeds: int, half_range: float | None) -> float:
 def _quantile(freedom: int) -> float:
     """Return the quantile of Student's distribution; a verdict needs it for up to MOST_SEEDS numbers of seeds."""
     return float(special.stdtrit(freedom, 1 - LEVEL))
-
-
-def welch_interval(first: Collection[float], second: Collection[float]) -> tuple[float, float] | None:
-    """Return the 90 % confidence interval of Welch's t-test for the mean of `second` minus the mean of `first`.
-
-    Return None if one of them has fewer than two results, because their variation is then unknown.
-    """
-    samples = (first, second)
-    if min(map(len, samples)) < 2:
-        return None
-    difference = mean(second) - mean(first)
-    errors = [stdev(values) / math.sqrt(len(values)) for values in samples]
-    error = math.hypot(*errors)
-    if error == 0:
-        return difference, difference
-    # errors are divided before they are raised to the fourth power, so that extreme results cause no overflow
-    freedom = 1 / sum((one / error) ** 4 / (len(values) - 1) for one, values in zip(errors, samples, strict=True))
-    half = float(special.stdtrit(freedom, 1 - LEVEL)) * error
-    return difference - half, difference + half

@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING
 from harness.config.expand import UNTRAINED
 from harness.reporting.layouts.protocol_tables import CONFIGURED, COUNTED
 from harness.reporting.layouts.sweep_layout import SweepLayout
-from harness.reporting.tables.aggregate import CellNumber, Table
-from harness.reporting.tables.grid import (
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.number_text import (
     COLLAPSED,
     DIVERGED,
     HALF_RANGE_SHOWN,
     NOT_FINITE,
-    REPLACED,
     UNRECORDED,
-    marked_for,
     ours_text,
 )
+from harness.reporting.tables.row_labels import REPLACED, marked_for
+from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
 if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long

@@ -10,10 +10,10 @@ import pytest
 
 from harness.reporting.figures.agreement_figure import agreement_files, ranked
 from harness.reporting.page import render_page
-from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.agreement import agreements
-from harness.reporting.tables.files import render_csv
+from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.footer import footer
+from harness.reporting.tables.table import Table
 from tests.support.sample_report import sample_report
 
 REPORT = sample_report(tables=("5a", "5b", "6", "7", "12"))

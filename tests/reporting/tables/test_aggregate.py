@@ -12,9 +12,12 @@ from hypothesis import strategies as st
 
 from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.table_layout import PaperNumber, layout_ids, read_layout
-from harness.reporting.tables.aggregate import SeedResult, Table, aggregate, build_table, collect
+from harness.reporting.tables.aggregate import aggregate
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import SeedResult, collect
 from harness.reporting.tables.footer import footer
-from harness.reporting.tables.grid import ours_text
+from harness.reporting.tables.number_text import ours_text
+from harness.reporting.tables.table import Table
 from harness.tracking.store import MemoryStore, Stored
 
 Build = Callable[..., Table]

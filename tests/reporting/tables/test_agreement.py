@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy import stats
 
-from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.agreement import agreements, correlations
+from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
 ranked = st.lists(st.integers(0, 8), min_size=4, max_size=12).filter(lambda values: len(set(values)) > 1)

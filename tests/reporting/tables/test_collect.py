@@ -9,7 +9,7 @@ import pytest
 from harness.config.expand import expand
 from harness.config.members import Member
 from harness.reporting.provenance import provenance
-from harness.reporting.tables.aggregate import collect
+from harness.reporting.tables.collect import collect
 from harness.tracking.results import Live
 from harness.tracking.store import MemoryStore, Stored
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from harness.reporting.tables.equivalence import welch_interval
+from harness.reporting.tables.difference import welch_interval
 
 
 def test_the_interval_is_that_of_welchs_test() -> None:

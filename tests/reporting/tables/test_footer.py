@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable
 from dataclasses import replace
 
-from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.footer import footer
-from harness.reporting.tables.grid import ours_text
+from harness.reporting.tables.number_text import ours_text
+from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
 

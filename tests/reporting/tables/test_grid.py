@@ -8,8 +8,12 @@ from dataclasses import replace
 import pytest
 
 from harness.reporting.layouts.table_layout import Bold, PaperNumber, layout_ids
-from harness.reporting.tables.aggregate import CellNumber, Table
-from harness.reporting.tables.grid import Entry, best_numbers, grid, labels, ours_text, paper_text, rows_of
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.bold import best_numbers
+from harness.reporting.tables.number_text import ours_text, paper_text
+from harness.reporting.tables.row_labels import labels
+from harness.reporting.tables.table import Table, rows_of
+from harness.reporting.tables.text_table import Entry, grid
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from harness.reporting.layouts.table_layout import layout_ids
-from harness.reporting.tables.aggregate import Table
-from harness.reporting.tables.files import PACKAGES, render_latex, tex
+from harness.reporting.tables.latex import PACKAGES, render_latex, tex
+from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
 DOCUMENT = """\\documentclass{article}

@@ -12,8 +12,10 @@ import pytest
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.table_layout import layout_ids, read_layout
-from harness.reporting.tables.aggregate import Table, build_table, collect
-from harness.reporting.tables.files import render_markdown
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.table import Table
 from harness.tracking.store import MemoryStore
 from tests.support import GOLDEN_FOLDER
 

@@ -9,10 +9,12 @@ import pytest
 from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.figure_layout import read_figure
 from harness.reporting.layouts.table_layout import cells_of, read_layout
-from harness.reporting.tables.aggregate import Table, build_table, collect
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
 from harness.reporting.tables.footer import footer
-from harness.reporting.tables.grid import labels, rows_of
 from harness.reporting.tables.replacements import telling
+from harness.reporting.tables.row_labels import labels
+from harness.reporting.tables.table import Table, rows_of
 from harness.tracking.store import MemoryStore
 
 Build = Callable[..., Table]

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.tables.aggregate import Table
 from harness.reporting.tables.agreement import agreements
-from harness.reporting.tables.files import FORMS, write_table
+from harness.reporting.tables.table import Table
+from harness.reporting.tables.write import FORMS, write_table
 from tests.support import GOLDEN_FOLDER
 
 Build = Callable[..., Table]

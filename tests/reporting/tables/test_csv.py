@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from harness.reporting.layouts.table_layout import layout_ids
-from harness.reporting.tables.aggregate import Table
-from harness.reporting.tables.files import render_csv
+from harness.reporting.tables.csv import render_csv
+from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
 COLUMNS = (

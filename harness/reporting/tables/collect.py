@@ -1,0 +1,85 @@
+"""Look up the results of a table's runs, for each cell and seed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from harness.config.members import Expansion, Member
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import METRICS
+from harness.tracking.results import Results
+from harness.tracking.store import Stored
+
+if TYPE_CHECKING:
+    pass
+
+
+# the prefix of all metrics that the pretraining itself reports, such as alignment
+PRETRAINED = "pretrain."
+
+
+@dataclass(frozen=True)
+class SeedResult:
+    """The results of all runs for one seed of a cell; None stands for a run that has no results yet."""
+
+    seed: int
+    subject_key: str
+    evaluation_key: str
+    subject: Stored | None
+    evaluation: Stored | None
+    classes: int
+    # the evaluations from which the best is selected; empty if there is only one evaluation
+    candidates: tuple[Stored | None, ...] = ()
+
+    @property
+    def state(self) -> str:
+        """Return a single state for all runs of this seed: done, diverged, failed or pending."""
+        for stored in (self.evaluation, self.subject):
+            if stored is not None and stored.state in ("failed", "diverged"):
+                return stored.state
+        if self.evaluation is None and any(one is not None and one.state == "failed" for one in self.candidates):
+            return "failed"  # a diverged candidate is no failure, because another candidate can be selected
+        return "done" if self.evaluation is not None and self.evaluation.state == "done" else "pending"
+
+    def value(self, metric: str) -> float | None:
+        """Return the value of a metric; None if there is no value yet.
+
+        A diverged run has the score of random guessing.
+        """
+        if self.state == "diverged":
+            return METRICS[metric].chance(self.classes)
+        of = self.subject if metric.startswith(PRETRAINED) else self.evaluation
+        return of.results.get(metric) if self.state == "done" and of else None
+
+    @property
+    def intact(self) -> bool:
+        """Return whether the numbers in MLflow are still the same as those that the runs recorded."""
+        return all(stored is None or stored.intact for stored in (self.subject, self.evaluation))
+
+    @property
+    def collapsed(self) -> bool:
+        return bool(self.subject is not None and self.subject.flags.get("collapsed"))
+
+
+def collect(expansion: Expansion, results: Results) -> dict[str, list[SeedResult]]:
+    """Return the results of every cell, sorted by seed."""
+    keys = {key for member in expansion.members for key in member.keys}
+    stored = results.find(sorted(keys))
+    cells: dict[str, list[SeedResult]] = {cell: [] for cell in expansion.cells}
+    for member in expansion.members:
+        cells[member.cell].append(_result(member, stored))
+    return cells
+
+
+def _result(member: Member, stored: Mapping[str, Stored]) -> SeedResult:
+    return SeedResult(
+        member.seed,
+        member.subject_key,
+        member.evaluation_key,
+        stored.get(member.subject_key),
+        stored.get(member.evaluation_key),
+        DATASETS[member.evaluation.data.dataset].classes,
+        tuple(stored.get(key) for key in member.keys[1:-1]),
+    )

@@ -1,0 +1,33 @@
+"""Write a table to a folder, in all formats."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from harness.core.file_io import write_whole
+from harness.reporting.tables.csv import render_agreement, render_csv
+from harness.reporting.tables.latex import render_latex
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.table import Table
+
+FORMS: dict[str, Callable[[Table], str]] = {"csv": render_csv, "md": render_markdown, "tex": render_latex}
+
+
+def write_table(table: Table, folder: Path) -> list[Path]:
+    """Write the files table<ID>.csv, .md and .tex atomically to `folder`, and return their paths.
+
+    If the order of the rows or any claims can be compared with the paper, table<ID>.agreement.csv is written as well.
+    """
+    written = []
+    agreement = folder / f"{table.layout.name}.agreement.csv"
+    if table.agreements or any(table.claims):
+        write_whole(agreement, render_agreement(table).encode())
+        written.append(agreement)
+    else:
+        agreement.unlink(missing_ok=True)
+    for suffix, render in FORMS.items():
+        path = folder / f"{table.layout.name}.{suffix}"
+        write_whole(path, render(table).encode())
+        written.append(path)
+    return written
