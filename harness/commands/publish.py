@@ -15,7 +15,7 @@ from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user, write_whole
 from harness.core.limited_process import room_for, run_limited
 from harness.planning.site import read_site
-from harness.reporting.layouts.protocol_tables import Prepared
+from harness.reporting.layouts.prepared_datasets import Prepared
 from harness.specs.base import Metric
 from harness.specs.metrics import METRICS
 from harness.tracking.git_commit import current_commit

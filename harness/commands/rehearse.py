@@ -20,7 +20,7 @@ from harness.planning.machines import Gpus, machine_reporting
 from harness.planning.plan import Plan, Planned
 from harness.planning.progress import title
 from harness.planning.site import Site, check_built, check_writable, read_site
-from harness.reporting.layouts.protocol_tables import Prepared
+from harness.reporting.layouts.prepared_datasets import Prepared
 from harness.reporting.tables.write import write_table
 from harness.scheduling.capacity import Rehearsed
 from harness.tracking.record import FEATURES, Record, Runs

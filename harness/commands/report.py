@@ -27,14 +27,18 @@ from harness.core.limited_process import room_for, run_limited
 from harness.planning.plan import Plan
 from harness.planning.progress import lines as board_lines
 from harness.planning.site import Site, check_built, read_site
-from harness.reporting.claims import Claim, evidence_of, judge, judged_alone, read_claims
+from harness.reporting.claims.claim import Claim
+from harness.reporting.claims.claims_yaml import read_claims
+from harness.reporting.claims.evidence import evidence_of
+from harness.reporting.claims.judge import judge, judged_alone
+from harness.reporting.explain import explanation, lines, tree
 from harness.reporting.figures.figure_data import write_figure
 from harness.reporting.figures.learning_curves import Curves
-from harness.reporting.layouts.figure_layout import read_figure
-from harness.reporting.layouts.protocol_tables import Prepared
+from harness.reporting.layouts.figure_yaml import read_figure
+from harness.reporting.layouts.prepared_datasets import Prepared
 from harness.reporting.layouts.sweep_layout import sweep_layout
-from harness.reporting.layouts.table_layout import Layout, read_layout
-from harness.reporting.provenance import explanation, lines, tree
+from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect
 from harness.reporting.tables.markdown import render_markdown

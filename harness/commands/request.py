@@ -21,9 +21,10 @@ from harness.planning.plan import Plan, make_plan
 from harness.planning.progress import title
 from harness.planning.site import Site
 from harness.planning.workers import with_sharing
-from harness.reporting.layouts.figure_layout import figure_ids, read_figure
-from harness.reporting.layouts.protocol_tables import COUNTED, DATASETS_COUNTED, Prepared
-from harness.reporting.layouts.table_layout import layout_ids
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
+from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.protocol_tables import COUNTED, DATASETS_COUNTED
+from harness.reporting.layouts.table_yaml import layout_ids
 from harness.specs.datasets import STAND_IN
 from harness.tracking.record import RecordError, Runs
 

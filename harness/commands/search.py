@@ -31,7 +31,7 @@ from harness.config.sweeps import (
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_json
 from harness.planning.site import read_site
-from harness.reporting.layouts.protocol_tables import Prepared
+from harness.reporting.layouts.prepared_datasets import Prepared
 from harness.reporting.layouts.sweep_layout import TRIAL, SweepLayout
 from harness.scheduling.search_algorithms import AT_ONCE, Tried, measured, next_combinations
 from harness.specs.base import subject_of

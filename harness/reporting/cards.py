@@ -8,9 +8,9 @@ from typing import Any
 import yaml
 
 from harness.config.members import Expansion, Member
+from harness.reporting.explain import explanation
 from harness.reporting.layouts.table_layout import Layout
 from harness.reporting.page import environment
-from harness.reporting.provenance import explanation
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results

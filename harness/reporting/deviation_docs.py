@@ -15,7 +15,7 @@ from harness.config.declarations import project_root, read_as, table_ids
 from harness.config.expand import declared_cells
 from harness.config.yaml_document import read_yaml, shown
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import layout_ids, read_layout
+from harness.reporting.layouts.table_yaml import layout_ids, read_layout
 
 
 @dataclass(frozen=True, kw_only=True)

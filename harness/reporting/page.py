@@ -31,7 +31,8 @@ from harness.tracking.record import FINISHED
 from harness.tracking.results import Results
 
 if TYPE_CHECKING:
-    from harness.reporting.claims import Claim, Judgement
+    from harness.reporting.claims.claim import Claim
+    from harness.reporting.claims.judge import Judgement
 
 
 # copied from equivalence.py, because importing that module would load scipy, which takes long

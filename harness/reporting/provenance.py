@@ -1,98 +1,19 @@
-"""Describe the runs that produced a number, as text for one cell, or as data for all numbers of the HTML page."""
+"""Collect the runs behind all numbers of the HTML page, as data for its script."""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote, urlsplit
 
 from harness.config.members import Expansion
-from harness.core.errors import masked
-from harness.reporting.tables.collect import collect
 from harness.reporting.tables.table import Table
-from harness.specs.base import Spec
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
 from harness.tracking.results import Results, link
 from harness.tracking.store import Stored
-
-
-def explanation(expansion: Expansion, cell: str, results: Results) -> dict[str, Any]:
-    """Return the specs and runs that produced the numbers of a cell, as data that can be printed as JSON or as text."""
-    seeds = []
-    for one in collect(expansion, results)[cell]:
-        entry: dict[str, Any] = {"seed": one.seed, "state": one.state, "runs": {}}
-        for role, key, stored in (
-            ("subject", one.subject_key, one.subject),
-            ("evaluation", one.evaluation_key, one.evaluation),
-        ):
-            # a cell without an evaluation shows metrics that its pretraining has reported
-            if role == "evaluation" and key == one.subject_key:
-                continue
-            record, folder = results.record(key), results.folder(key)
-            entry["runs"][role] = {
-                "key": key,
-                "mlflow_run": stored.run_id if stored else None,
-                "folder": str(folder) if folder else None,
-                **_facts(stored, record),
-            }
-        seeds.append(entry)
-    member = next(m for m in expansion.members if m.cell == cell)
-    specs: dict[str, Spec] = {"subject": member.subject}
-    if member.evaluation_key != member.subject_key:
-        specs["evaluation"] = member.evaluation
-    return {
-        "cell": f"{expansion.name}:{cell}",
-        "profile": expansion.profile,
-        "mlflow": masked(results.uri),
-        **{role: asdict(spec) for role, spec in specs.items()},
-        "seeds": seeds,
-    }
-
-
-def _facts(stored: Stored | None, record: Record | None) -> dict[str, Any]:
-    """Return what is known about a run: its state, results and flags in MLflow, and more facts from its record."""
-    facts: dict[str, Any] = {}
-    for source, names in (
-        (stored or record, ("state", "results", "flags")),
-        (record, ("selection", "commit", "code", "environment", "cost", "error", "notes")),
-    ):
-        facts.update({name: value for name in names if (value := getattr(source, name, None))})
-    if record is not None and record.earlier:
-        facts["earlier_commits"] = [one.commit for one in record.earlier]
-    return facts
-
-
-def lines(explained: dict[str, Any]) -> Iterator[str]:
-    """Yield the result of `explanation` as lines of text: first the common specs, then the runs of each seed."""
-    yield f"{explained['cell']} at profile {explained['profile']}"
-    yield f"MLflow: {explained['mlflow']}"
-    for part in ("subject", "evaluation"):
-        if part in explained:
-            yield ""
-            yield f"{part} (of the first seed)"
-            yield from tree(explained[part], 1)
-    for seed in explained["seeds"]:
-        yield ""
-        yield f"seed {seed['seed']}: {seed['state']}"
-        for role, run in seed["runs"].items():
-            yield f"  {role}"
-            yield from tree(run, 2)
-
-
-def tree(value: dict[str, Any], depth: int) -> Iterator[str]:
-    """Yield a line for each value of nested data; lines are indented below the name to which they belong."""
-    for name, item in value.items():
-        if isinstance(item, dict):
-            yield f"{'  ' * depth}{name}"
-            yield from tree(item, depth + 1)
-        else:
-            shown = "-" if item is None else f"{item:g}" if isinstance(item, float) else item
-            yield f"{'  ' * depth}{name}: {shown}"
-
 
 HOST = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run

@@ -18,8 +18,8 @@ from harness.commands.request import (
 from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.figure_layout import figure_ids
-from harness.reporting.layouts.table_layout import layout_ids
+from harness.reporting.layouts.figure_yaml import figure_ids
+from harness.reporting.layouts.table_yaml import layout_ids
 from harness.tracking.record import Record, Runs
 
 

@@ -13,7 +13,8 @@ import pytest
 from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import UNTRAINED, declared_cells, expand
 from harness.config.members import Expansion
-from harness.reporting.layouts.table_layout import LabelValue, Layout, cells_of, read_layout
+from harness.reporting.layouts.table_layout import LabelValue, Layout, cells_of
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.reporting.tables.build import build_table
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain

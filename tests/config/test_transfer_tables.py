@@ -6,7 +6,8 @@ import pytest
 
 from harness.config.declarations import profile_names
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.table_layout import Layout, cells_of, read_layout
+from harness.reporting.layouts.table_layout import Layout, cells_of
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import Logistic

@@ -22,8 +22,9 @@ from hypothesis import strategies as st
 
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
-from harness.reporting.layouts.table_layout import Layout, read_layout
-from harness.reporting.provenance import explanation
+from harness.reporting.explain import explanation
+from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect

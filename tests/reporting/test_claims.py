@@ -15,22 +15,13 @@ from hypothesis import strategies as st
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells
 from harness.core.errors import ConfigError
-from harness.reporting.claims import (
-    Above,
-    Below,
-    Claim,
-    Collapsed,
-    Evidence,
-    Falling,
-    Form,
-    NotCollapsed,
-    Reading,
-    Within,
-    evidence_of,
-    judge,
-    read_claims,
-)
-from harness.reporting.layouts.table_layout import Layout, layout_ids, read_layout
+from harness.reporting.claims.claim import Claim
+from harness.reporting.claims.claims_yaml import read_claims
+from harness.reporting.claims.comparisons import Above, Below, Collapsed, Falling, Form, NotCollapsed, Reading, Within
+from harness.reporting.claims.evidence import Evidence, evidence_of
+from harness.reporting.claims.judge import judge
+from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.layouts.table_yaml import layout_ids, read_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.table import Table
 from tests.support import CHECKOUT

@@ -7,7 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from harness.config.expand import expand
-from harness.reporting.provenance import explanation, lines
+from harness.reporting.explain import explanation, lines
 from harness.tracking.record import Record, Runs
 from harness.tracking.results import Live
 from harness.tracking.store import MemoryStore, Stored

@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.claims import Above, Claim, Judgement
+from harness.reporting.claims.claim import Claim
+from harness.reporting.claims.comparisons import Above
+from harness.reporting.claims.judge import Judgement
 from harness.reporting.page import Drawing, Report, render_page, write_page
 from harness.reporting.provenance import server_address
 from harness.reporting.tables.csv import render_csv

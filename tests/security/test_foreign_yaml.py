@@ -11,7 +11,7 @@ import pytest
 from harness.config import yaml_document
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
-from harness.reporting.claims import read_claims
+from harness.reporting.claims.claims_yaml import read_claims
 from tests.support import CHECKOUT
 
 LAUGHS = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n" + "".join(

@@ -11,7 +11,8 @@ from typing import Any
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Member
-from harness.reporting.layouts.table_layout import Layout, layout_ids, read_layout
+from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.layouts.table_yaml import layout_ids, read_layout
 from harness.reporting.page import Report
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect

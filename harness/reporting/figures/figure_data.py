@@ -13,7 +13,8 @@ from harness.config.yaml_document import Document
 from harness.core.file_io import write_whole
 from harness.core.from_dict import unknown
 from harness.reporting.figures.learning_curves import Curve, Curves
-from harness.reporting.layouts.figure_layout import Dot, Figure, Look, Panel, Series, Through, read_figure
+from harness.reporting.layouts.figure_layout import Dot, Figure, Look, Panel, Series, Through
+from harness.reporting.layouts.figure_yaml import read_figure
 from harness.reporting.layouts.table_layout import cells_of
 from harness.reporting.tables.footer import equal_here, replaced_settings
 from harness.reporting.tables.row_labels import settings_here

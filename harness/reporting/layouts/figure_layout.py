@@ -1,15 +1,10 @@
-"""Read tables/figure<ID>.yaml, which says which cells and learning curves a figure of the paper shows."""
+"""Define the layout of a figure, as given in tables/figure<ID>.yaml: which cells and learning curves it shows."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Literal
-
-from harness.config.declarations import paper_order, project_root, read_as
-from harness.config.yaml_document import Document, read_yaml
-from harness.core.from_dict import unknown
-from harness.specs.metrics import METRICS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -174,33 +169,3 @@ class Figure:
 
 COLOURS = 4  # with more than four colours, some would look the same in greyscale
 MARKERS = 12
-
-
-def figure_ids() -> list[str]:
-    """Return the ids of all figures in the paper's order, such as `3a` for figure3a.yaml."""
-    folder = project_root() / "tables"
-    return sorted((path.stem.removeprefix("figure") for path in folder.glob("figure*.yaml")), key=paper_order)
-
-
-def read_figure(figure: str) -> tuple[Figure, Document]:
-    """Read and check the file of a figure; return the figure, and the document with the line number of every key."""
-    document = read_yaml(project_root() / "tables" / f"figure{figure}.yaml")
-    described = read_as(Figure, document)
-    if described.figure != figure:
-        raise document.error("figure", f"is '{described.figure}' in the file of figure {figure}")
-    for i, panel in enumerate(described.panels):
-        for name, axis in (("x", panel.x), ("y", panel.y)):
-            if axis.labels and len(axis.labels) != len(axis.ticks):
-                raise document.error(f"panels[{i}].{name}.labels", "must be one label per tick")
-        if bool(panel.series) == bool(panel.curves):
-            raise document.error(f"panels[{i}]", "must have either series or curves")
-    labels = {one.label for panel in described.panels for one in panel.shown}
-    if described.legend and sorted(described.legend) != sorted(labels):
-        raise document.error("legend", f"must be these labels in some order: {', '.join(sorted(labels))}")
-    looks = described.looks()
-    if len(looks) > MARKERS or len({look.colour for look in looks.values()}) > COLOURS:
-        raise document.error("panels", f"at most {MARKERS} labels in {COLOURS} colours can be told apart")
-    for reference in described.references():
-        if reference.metric is not None and reference.metric not in METRICS:
-            raise document.error(reference.key, unknown(reference.metric, METRICS, "metric"))
-    return described, document

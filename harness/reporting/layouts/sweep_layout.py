@@ -14,7 +14,8 @@ from harness.config.search_space import Search
 from harness.config.sweeps import SweepFile, as_table, is_method, method_title, varied
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import LabelValue, Layout, PaperNumber, Row, read_layout
+from harness.reporting.layouts.table_layout import LabelValue, Layout, PaperNumber, Row
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.specs.base import held_out_name
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from harness.config.expand import UNTRAINED
 from harness.config.members import Expansion, Member
-from harness.reporting.layouts.protocol_tables import COUNTED, Prepared, described
+from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.protocol_tables import COUNTED, described
 from harness.reporting.layouts.table_layout import Layout, PaperNumber, cells_of
 from harness.reporting.tables.aggregate import CellNumber, Status, aggregate
 from harness.reporting.tables.collect import PRETRAINED, SeedResult

@@ -15,7 +15,8 @@ from harness.execution.run import execute
 from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan, status
-from harness.reporting.layouts.table_layout import cells_of, read_layout
+from harness.reporting.layouts.table_layout import cells_of
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.specs.choice import CandidateSpec
 from harness.specs.depth import Depth
 from harness.specs.detection import Detection

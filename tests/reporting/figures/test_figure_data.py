@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from harness.config.declarations import read_table
 from harness.reporting.figures.figure_data import Of, Picture, Trace, long_form, picture
-from harness.reporting.layouts.figure_layout import figure_ids, read_figure
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
 from tests.support.generated_results import curve_rule, figure_inputs, rule
 
 TOP1 = "linear_imagenet.top1"

@@ -19,8 +19,9 @@ from matplotlib.text import Text
 
 from harness.reporting.figures.figure_data import Picture, picture
 from harness.reporting.figures.matplotlib_figure import MARKERS, PALETTE, STYLE, _limits, draw, files
-from harness.reporting.layouts.figure_layout import COLOURS, Axis, figure_ids, read_figure
+from harness.reporting.layouts.figure_layout import COLOURS, Axis
 from harness.reporting.layouts.figure_layout import MARKERS as MARKERS_ALLOWED
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
 from tests.support.generated_results import State, done, figure_inputs
 
 

@@ -10,7 +10,7 @@ import pytest
 import harness.reporting.figures.matplotlib_figure
 from harness.core.errors import ConfigError
 from harness.reporting.figures.figure_data import write_figure
-from harness.reporting.layouts.figure_layout import figure_ids
+from harness.reporting.layouts.figure_yaml import figure_ids
 from tests.support.generated_results import figure_inputs
 
 

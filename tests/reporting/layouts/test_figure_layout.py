@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.figure_layout import figure_ids, read_figure
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
 from harness.specs.metrics import METRICS
 
 GOOD = """figure: t

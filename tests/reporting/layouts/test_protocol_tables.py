@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from harness.config.expand import expand
-from harness.reporting.layouts.protocol_tables import Prepared, described
-from harness.reporting.layouts.table_layout import read_layout
+from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.protocol_tables import described
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.reporting.tables.build import build_table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain

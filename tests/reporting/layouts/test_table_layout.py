@@ -9,7 +9,8 @@ import pytest
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import PaperNumber, cells_of, layout_ids, read_layout
+from harness.reporting.layouts.table_layout import PaperNumber, cells_of
+from harness.reporting.layouts.table_yaml import layout_ids, read_layout
 from tests.support import copy_declarations
 
 TOP1 = "linear_imagenet.top1"

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.table_layout import PaperNumber, layout_ids, read_layout
+from harness.reporting.layouts.table_layout import PaperNumber
+from harness.reporting.layouts.table_yaml import layout_ids, read_layout
 from harness.reporting.tables.aggregate import aggregate
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.reporting.layouts.table_layout import layout_ids
+from harness.reporting.layouts.table_yaml import layout_ids
 from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.table import Table
 

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from harness.reporting.layouts.table_layout import Bold, PaperNumber, layout_ids
+from harness.reporting.layouts.table_layout import Bold, PaperNumber
+from harness.reporting.layouts.table_yaml import layout_ids
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.bold import best_numbers
 from harness.reporting.tables.number_text import ours_text, paper_text

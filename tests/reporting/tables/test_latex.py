@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.layouts.table_layout import layout_ids
+from harness.reporting.layouts.table_yaml import layout_ids
 from harness.reporting.tables.latex import PACKAGES, render_latex, tex
 from harness.reporting.tables.table import Table
 

@@ -11,7 +11,7 @@ import pytest
 
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.table_layout import layout_ids, read_layout
+from harness.reporting.layouts.table_yaml import layout_ids, read_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect
 from harness.reporting.tables.markdown import render_markdown

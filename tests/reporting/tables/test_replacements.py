@@ -7,8 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.figure_layout import read_figure
-from harness.reporting.layouts.table_layout import cells_of, read_layout
+from harness.reporting.layouts.figure_yaml import read_figure
+from harness.reporting.layouts.table_layout import cells_of
+from harness.reporting.layouts.table_yaml import read_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect
 from harness.reporting.tables.footer import footer

@@ -1,0 +1,1 @@
+"""Check the claims that the papers make about their tables against our numbers."""
