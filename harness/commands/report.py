@@ -32,8 +32,8 @@ from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.evidence import evidence_of
 from harness.reporting.claims.judge import judge, judged_alone
 from harness.reporting.explain import explanation, lines, tree
-from harness.reporting.figures.figure_data import write_figure
 from harness.reporting.figures.learning_curves import Curves
+from harness.reporting.figures.write import write_figure
 from harness.reporting.layouts.figure_yaml import read_figure
 from harness.reporting.layouts.prepared_datasets import Prepared
 from harness.reporting.layouts.sweep_layout import sweep_layout

@@ -12,7 +12,7 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.reporting.figures.matplotlib_figure import DPI, GREY, MARKERS, PAGE, PALETTE, saved
+from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE, PALETTE, saved
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table

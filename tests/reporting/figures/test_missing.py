@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.reporting.figures.figure_data import picture
+from harness.reporting.figures.build import picture
 from harness.reporting.layouts.figure_yaml import read_figure
 from tests.support.generated_results import State, figure_inputs
 

@@ -17,8 +17,10 @@ from matplotlib.colors import to_rgb
 from matplotlib.figure import Figure
 from matplotlib.text import Text
 
-from harness.reporting.figures.figure_data import Picture, picture
-from harness.reporting.figures.matplotlib_figure import MARKERS, PALETTE, STYLE, _limits, draw, files
+from harness.reporting.figures.build import picture
+from harness.reporting.figures.figure_data import Picture
+from harness.reporting.figures.paper_figure import _limits, draw, files
+from harness.reporting.figures.style import MARKERS, PALETTE, STYLE
 from harness.reporting.layouts.figure_layout import COLOURS, Axis
 from harness.reporting.layouts.figure_layout import MARKERS as MARKERS_ALLOWED
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure

@@ -12,7 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.config.declarations import read_table
-from harness.reporting.figures.figure_data import Of, Picture, Trace, long_form, picture
+from harness.reporting.figures.build import picture
+from harness.reporting.figures.csv import long_form
+from harness.reporting.figures.figure_data import Of, Picture, Trace
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
 from tests.support.generated_results import curve_rule, figure_inputs, rule
 

@@ -1,22 +1,16 @@
-"""Draw a figure with matplotlib.
-
-The global settings of matplotlib are not used, so equal numbers always give identical files.
+"""Draw a figure of the papers with matplotlib.
 
 Our lines are solid and have filled markers. The paper's lines are dashed and have hollow markers. Series differ in
-marker and colour. The colours also differ in lightness (Paul Tol's high-contrast scheme), so figures can be read in
-greyscale and by people who do not distinguish all colours.
+marker and colour.
 """
 
 from __future__ import annotations
 
-import io
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Literal
 
-import matplotlib
-import matplotlib.style
 import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
@@ -31,62 +25,17 @@ from matplotlib.ticker import FixedLocator, NullLocator
 from numpy.typing import NDArray
 
 from harness.reporting.figures.figure_data import Mark, Picture, Shown, Trace
+from harness.reporting.figures.style import COLUMN, DPI, GREY, MARKERS, PAGE, PALETTE, PANEL, STYLE, saved
 from harness.reporting.layouts.figure_layout import COLOURS, Axis
 
-PALETTE = ("#004488", "#BB5566", "#DDAA33", "#000000")
-MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
-GREY = "0.35"
 DASHES: Any = (0, (3, 1.5))
-COLUMN, PAGE = 3.35, 6.9  # the width of a text column and of a whole page, in inches
-PANEL = 2.2  # the height of a panel in inches
 EDGE, GAP = 0.06, 0.05  # the width of the outer margin, and of the gap between the parts of a figure, in inches
 TITLE, NOTE = 8.0, 6.5  # font sizes of titles and notes in points
-DPI = 300
-
-STYLE: dict[str, Any] = {
-    "font.family": "DejaVu Sans",  # matplotlib contains this font, so it is always available
-    "font.size": 7.5,
-    "axes.labelsize": 7.5,
-    "axes.titlesize": 7.5,
-    "axes.linewidth": 0.6,
-    "axes.spines.top": False,
-    "axes.spines.right": False,
-    "axes.axisbelow": True,
-    "axes.unicode_minus": True,
-    "grid.color": "0.88",
-    "grid.linewidth": 0.4,
-    "xtick.labelsize": 7,
-    "ytick.labelsize": 7,
-    "xtick.major.width": 0.6,
-    "ytick.major.width": 0.6,
-    "legend.fontsize": 7,
-    "lines.linewidth": 1.2,
-    # Text is stored as outlines, so that the font need not be installed where the figure is shown.
-    "svg.fonttype": "path",
-}
-
-
-# Do not write dates and versions into the files, so that equal figures always give identical files.
-METADATA = {"svg": dict.fromkeys(("Creator", "Date", "Format", "Type")), "png": {"Software": None}}
 
 
 def files(picture: Picture) -> dict[str, bytes]:
     """Return a figure of the papers as SVG and PNG; the keys are the endings of the file names."""
     return saved(partial(draw, picture), f"figure{picture.figure.figure}")
-
-
-def saved(draw: Callable[[], Figure], name: str) -> dict[str, bytes]:
-    """Draw a figure in the style of this project, and return it as SVG and PNG, by the endings of the file names."""
-    made = {}
-    # `svg.hashsalt` makes the ids inside the SVG file reproducible. Matplotlib does not allow this setting in a style.
-    salt: dict[Any, Any] = {"svg.hashsalt": name}
-    with matplotlib.style.context(["default", STYLE]), matplotlib.rc_context(salt):
-        drawn = draw()
-        for form, metadata in METADATA.items():
-            out = io.BytesIO()
-            drawn.savefig(out, format=form, metadata=metadata)
-            made[form] = out.getvalue()
-    return made
 
 
 def draw(picture: Picture) -> Figure:

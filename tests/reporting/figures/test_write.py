@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-import harness.reporting.figures.matplotlib_figure
+import harness.reporting.figures.paper_figure
 from harness.core.errors import ConfigError
-from harness.reporting.figures.figure_data import write_figure
+from harness.reporting.figures.write import write_figure
 from harness.reporting.layouts.figure_yaml import figure_ids
 from tests.support.generated_results import figure_inputs
 
@@ -43,7 +43,7 @@ def test_a_failure_keeps_the_old_files(tmp_path: Path, monkeypatch: pytest.Monke
     def fail(_: object) -> dict[str, bytes]:
         raise RuntimeError("no canvas")
 
-    monkeypatch.setattr(harness.reporting.figures.matplotlib_figure, "files", fail)
+    monkeypatch.setattr(harness.reporting.figures.paper_figure, "files", fail)
     with pytest.raises(RuntimeError, match="no canvas"):
         write_figure("3a", tables, curves, tmp_path)
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before

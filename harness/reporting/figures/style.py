@@ -1,0 +1,66 @@
+"""Define the colours, sizes and fonts of all figures, and render a figure in this style.
+
+The global settings of matplotlib are not used, so equal numbers always give identical files. The colours differ in
+lightness too (Paul Tol's high-contrast scheme), so figures can be read in greyscale and by people who do not
+distinguish all colours.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from typing import Any
+
+import matplotlib
+import matplotlib.style
+from matplotlib.figure import Figure
+
+PALETTE = ("#004488", "#BB5566", "#DDAA33", "#000000")
+MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
+GREY = "0.35"
+COLUMN, PAGE = 3.35, 6.9  # the width of a text column and of a whole page, in inches
+PANEL = 2.2  # the height of a panel in inches
+DPI = 300
+
+STYLE: dict[str, Any] = {
+    "font.family": "DejaVu Sans",  # matplotlib contains this font, so it is always available
+    "font.size": 7.5,
+    "axes.labelsize": 7.5,
+    "axes.titlesize": 7.5,
+    "axes.linewidth": 0.6,
+    "axes.spines.top": False,
+    "axes.spines.right": False,
+    "axes.axisbelow": True,
+    "axes.unicode_minus": True,
+    "grid.color": "0.88",
+    "grid.linewidth": 0.4,
+    "xtick.labelsize": 7,
+    "ytick.labelsize": 7,
+    "xtick.major.width": 0.6,
+    "ytick.major.width": 0.6,
+    "legend.fontsize": 7,
+    "lines.linewidth": 1.2,
+    # Text is stored as outlines, so that the font need not be installed where the figure is shown.
+    "svg.fonttype": "path",
+}
+
+
+# Do not write dates and versions into the files, so that equal figures always give identical files.
+METADATA = {"svg": dict.fromkeys(("Creator", "Date", "Format", "Type")), "png": {"Software": None}}
+
+
+def saved(draw: Callable[[], Figure], name: str) -> dict[str, bytes]:
+    """Draw a figure in the style of this project, and return it as SVG and PNG, by the endings of the file names."""
+    made = {}
+    # `svg.hashsalt` makes the ids inside the SVG file reproducible. Matplotlib does not allow this setting in a style.
+    salt: dict[Any, Any] = {"svg.hashsalt": name}
+    with matplotlib.style.context(["default", STYLE]), matplotlib.rc_context(salt):
+        drawn = draw()
+        for form, metadata in METADATA.items():
+            out = io.BytesIO()
+            drawn.savefig(out, format=form, metadata=metadata)
+            made[form] = out.getvalue()
+    return made
+
+
+WIDE = 20  # if the largest value of a setting is at least this many times the smallest one, its axis is logarithmic
