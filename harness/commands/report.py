@@ -256,7 +256,7 @@ def _compared(table: Table, claims: Sequence[Claim]) -> Table:
         return table
     from harness.reporting.tables.agreement import agreements  # noqa: PLC0415  # imports numpy
 
-    return replace(table, agreements=tuple(agreements(table)), claims=judged_alone(claims, table))
+    return replace(table, agreements=tuple(agreements(table.numbers.values())), claims=judged_alone(claims, table))
 
 
 def _write_sweep(

@@ -13,16 +13,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, get_args
+from typing import Any, get_args
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
 from harness.config.members import Expansion
 from harness.core.file_io import write_whole
+from harness.reporting.claims.claim import Claim
+from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.learning_curves import Curves, Line
 from harness.reporting.provenance import provenance
 from harness.reporting.tables.aggregate import Status
+from harness.reporting.tables.equivalence import VerdictName
 from harness.reporting.tables.footer import footer
 from harness.reporting.tables.html import headings, rows
 from harness.reporting.tables.number_text import ours_text, paper_text
@@ -30,13 +33,6 @@ from harness.reporting.tables.table import Table
 from harness.tracking.record import FINISHED
 from harness.tracking.results import Results
 
-if TYPE_CHECKING:
-    from harness.reporting.claims.claim import Claim
-    from harness.reporting.claims.judge import Judgement
-
-
-# copied from equivalence.py, because importing that module would load scipy, which takes long
-VERDICTS = ("equivalent", "different", "underpowered")
 TEMPLATES = Path(__file__).parent / "templates"
 CHARTED = {
     "pretrain.loss": "Loss",
@@ -150,7 +146,7 @@ def environment() -> Environment:
     )
     made.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
     made.filters |= {"ours": ours_text, "paper": paper_text, "image": _image, "tables": _tables}
-    made.globals |= {"status_names": get_args(Status), "verdict_names": VERDICTS}
+    made.globals |= {"status_names": get_args(Status), "verdict_names": get_args(VerdictName)}
     made.globals |= {"headings": headings, "rows": rows, "footer": footer}
     return made
 

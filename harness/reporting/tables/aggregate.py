@@ -6,14 +6,11 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from statistics import mean
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.collect import SeedResult
-
-if TYPE_CHECKING:
-    from harness.reporting.tables.equivalence import Verdict
-
+from harness.reporting.tables.equivalence import Verdict
 
 Status = Literal["complete", "partial", "pending", "failed", "diverged", "quoted"]
 

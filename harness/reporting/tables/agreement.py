@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from statistics import fmean
-from typing import TYPE_CHECKING
 
 import numpy as np
 from numpy.typing import NDArray
 
-if TYPE_CHECKING:
-    from harness.reporting.tables.table import Table
+from harness.reporting.tables.aggregate import CellNumber
 
 FEWEST_ROWS = 4  # with fewer than four rows, a rank correlation says little
 RESAMPLINGS = 2000
@@ -46,10 +44,10 @@ class Agreement:
     spearman: Correlation
 
 
-def agreements(table: Table) -> Iterator[Agreement]:
+def agreements(numbers: Collection[CellNumber]) -> Iterator[Agreement]:
     """Yield the rank correlations for each metric with at least FEWEST_ROWS rows, unless all numbers are equal."""
-    for metric in dict.fromkeys(metric for _, metric in table.numbers):
-        rows = _rows(table, metric)
+    for metric in dict.fromkeys(number.metric for number in numbers):
+        rows = _rows(numbers, metric)
         paper = np.array([theirs for theirs, _ in rows])
         ours = np.array([[fmean(values) for _, values in rows]])
         if len(rows) < FEWEST_ROWS or len(set(paper)) == 1 or len(set(ours[0])) == 1:
@@ -63,7 +61,7 @@ def agreements(table: Table) -> Iterator[Agreement]:
         yield Agreement(metric, len(rows), kendall, spearman)
 
 
-def _rows(table: Table, metric: str) -> list[tuple[float, Sequence[float]]]:
+def _rows(numbers: Collection[CellNumber], metric: str) -> list[tuple[float, Sequence[float]]]:
     """Return for each row the paper's number, and our result for each seed.
 
     Rows whose runs have the same settings, except for settings without effect, count as one row, with the mean of their
@@ -71,8 +69,8 @@ def _rows(table: Table, metric: str) -> list[tuple[float, Sequence[float]]]:
     """
     theirs: defaultdict[tuple[object, ...], list[float]] = defaultdict(list)
     ours: defaultdict[tuple[object, ...], defaultdict[int, list[float]]] = defaultdict(lambda: defaultdict(list))
-    for (_, of), number in table.numbers.items():
-        if of == metric and number.paper is not None and number.values and not number.collapsed:
+    for number in numbers:
+        if number.metric == metric and number.paper is not None and number.values and not number.collapsed:
             theirs[number.condition].append(number.paper.mean)
             for seed, value in number.values.items():
                 ours[number.condition][seed].append(value)

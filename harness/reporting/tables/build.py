@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial, reduce
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from harness.config.expand import UNTRAINED
 from harness.config.members import Expansion, Member
@@ -14,13 +14,11 @@ from harness.reporting.layouts.protocol_tables import COUNTED, described
 from harness.reporting.layouts.table_layout import Layout, PaperNumber, cells_of
 from harness.reporting.tables.aggregate import CellNumber, Status, aggregate
 from harness.reporting.tables.collect import PRETRAINED, SeedResult
+from harness.reporting.tables.equivalence import Verdict, verdict
 from harness.reporting.tables.replacements import equal_cells, scale_here, telling
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import Pretrain
-
-if TYPE_CHECKING:
-    from harness.reporting.tables.equivalence import Verdict
 
 
 def _without_runs(cell: str, metric: str, paper: PaperNumber | None, status: Status, ours: float | None) -> CellNumber:
@@ -128,8 +126,6 @@ def _verdict(number: CellNumber) -> Verdict | None:
         return None
     if number.stand_in or number.unrecorded or not number.at_paper_scale:
         return None
-    from harness.reporting.tables.equivalence import verdict  # noqa: PLC0415  # scipy takes a second to import
-
     return verdict(list(number.values.values()), number.paper)
 
 

@@ -12,8 +12,6 @@ from functools import cache
 from statistics import fmean, stdev
 from typing import Literal
 
-from scipy import special
-
 from harness.reporting.layouts.table_layout import PaperNumber
 
 DEFAULT_MARGIN = 0.5  # the default margin in percentage points
@@ -26,6 +24,8 @@ HALF_RANGE_PRINTED = 0.25  # the paper prints "± x", half the range of its resu
 # the expected difference between the highest and lowest of three numbers from a standard normal distribution
 RANGE = 1.6926
 ROUNDING = 0.1**2 / 12  # the variance of the error that the paper makes by rounding to one decimal
+
+VerdictName = Literal["equivalent", "different", "underpowered"]
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Verdict:
 
     """
 
-    name: Literal["equivalent", "different", "underpowered"]
+    name: VerdictName
     margin: float
     more_seeds: int | None
     low: float
@@ -85,7 +85,7 @@ def verdict(ours: Sequence[float], paper: PaperNumber, margin: float | None = No
         return None
     difference, spread = fmean(ours) - paper.mean, stdev(ours)
 
-    def decision(count: int) -> Literal["equivalent", "different", "underpowered"]:
+    def decision(count: int) -> VerdictName:
         half = half_width(spread, count, paper.half_range)
         if abs(difference) + half <= margin:
             return "equivalent"
@@ -126,4 +126,6 @@ def half_width(spread: float, seeds: int, half_range: float | None) -> float:
 @cache
 def _quantile(freedom: int) -> float:
     """Return the quantile of Student's distribution; a verdict needs it for up to MOST_SEEDS numbers of seeds."""
+    from scipy import special  # noqa: PLC0415  # scipy takes a second to import
+
     return float(special.stdtrit(freedom, 1 - LEVEL))

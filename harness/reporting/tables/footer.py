@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, get_args
 
 from harness.config.expand import UNTRAINED
 from harness.reporting.layouts.protocol_tables import CONFIGURED, COUNTED
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.equivalence import VerdictName
 from harness.reporting.tables.number_text import (
     COLLAPSED,
     DIVERGED,
@@ -189,7 +190,7 @@ def _verdicts(table: Table) -> Iterator[str]:
             name = f"{names[number.cell]} {METRICS[number.metric].title}" if several else names[number.cell]
             told = f" ({number.verdict.detail})" if number.verdict.detail else ""
             judged[number.verdict.name].append(f"{name}{told}")
-    for kind in ("equivalent", "different", "underpowered"):
+    for kind in get_args(VerdictName):
         if judged[kind]:
             yield f"{kind.capitalize()}, compared with the paper: {'; '.join(judged[kind])}."
 

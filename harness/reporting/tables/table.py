@@ -10,7 +10,7 @@ from harness.config.members import Replaced
 from harness.reporting.layouts.table_layout import Layout, Leaf, Row, cells_of
 from harness.reporting.tables.aggregate import CellNumber
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
     from harness.reporting.tables.agreement import Agreement
 
 

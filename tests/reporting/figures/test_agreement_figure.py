@@ -21,7 +21,7 @@ REPORT = sample_report(tables=("5a", "5b", "6", "7", "12"))
 
 @pytest.fixture(scope="module")
 def tables() -> list[Table]:
-    return [replace(table, agreements=tuple(agreements(table))) for table in REPORT.tables]
+    return [replace(table, agreements=tuple(agreements(table.numbers.values()))) for table in REPORT.tables]
 
 
 def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:

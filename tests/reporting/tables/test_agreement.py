@@ -63,7 +63,7 @@ LAPTOP = results(
 
 def test_collapsed_rows_are_left_out(table: Build) -> None:
     """Check that collapsed rows are left out of the correlation."""
-    (found,) = agreements(table("laptop", LAPTOP))
+    (found,) = agreements(table("laptop", LAPTOP).numbers.values())
     assert (found.metric, found.rows) == ("linear_imagenet.top1", 5)
     assert (found.kendall.value, found.spearman.value) == pytest.approx((-0.4, -0.6))
     assert (found.kendall.low, found.kendall.high) == pytest.approx((-0.4, -0.4)), "all seeds give the same order"
@@ -79,17 +79,17 @@ def test_rows_of_one_condition_count_once(table: Build, example: Build) -> None:
         equal = {(cell, metric): replace(made.numbers[cell, metric], condition=one.condition) for cell in cells}
         return replace(made, numbers={**made.numbers, **equal})
 
-    assert [one.rows for one in agreements(same("byol", "simclr"))] == [4]
-    assert not list(agreements(same("byol", "simclr", "pred_ema_beta1")))
-    assert [one.rows for one in agreements(example("17", "complete", "laptop"))] == [10, 10]
-    assert [one.rows for one in agreements(example("17", "complete", "imagenet"))] == [28, 28]
+    assert [one.rows for one in agreements(same("byol", "simclr").numbers.values())] == [4]
+    assert not list(agreements(same("byol", "simclr", "pred_ema_beta1").numbers.values()))
+    assert [one.rows for one in agreements(example("17", "complete", "laptop").numbers.values())] == [10, 10]
+    assert [one.rows for one in agreements(example("17", "complete", "imagenet").numbers.values())] == [28, 28]
 
 
 def test_a_condition_counts_with_the_mean_of_its_rows(table: Build) -> None:
     """Check that rows whose settings have equal effects enter the correlation as one row, with their mean result."""
     made, metric = table("laptop", LAPTOP), "linear_imagenet.top1"
     simclr = replace(made.numbers["simclr", metric], condition=made.numbers["byol", metric].condition)
-    (found,) = agreements(replace(made, numbers={**made.numbers, ("simclr", metric): simclr}))
+    (found,) = agreements(replace(made, numbers={**made.numbers, ("simclr", metric): simclr}).numbers.values())
     # 70.95 is the mean of the paper's 72.5 and 69.4, and 93.3 is the mean of our 91.1 and 95.5.
     expected = stats.kendalltau([70.95, 70.9, 70.7, 69.1], [93.3, 92.1, 96.1, 93.7]).statistic
     assert found.kendall.value == pytest.approx(expected)
@@ -98,9 +98,9 @@ def test_a_condition_counts_with_the_mean_of_its_rows(table: Build) -> None:
 def test_differences_between_seeds_widen_the_interval(table: Build) -> None:
     """Check that differences between seeds widen the interval of the correlation."""
     noisy = {**LAPTOP, "byol": ("91.1", "99.0", "95.0")}
-    (found,) = agreements(table("laptop", noisy))
+    (found,) = agreements(table("laptop", noisy).numbers.values())
     assert found.kendall.low is not None
     assert found.kendall.high is not None
     assert -1 <= found.kendall.low < found.kendall.value < found.kendall.high <= 1
-    (alone,) = agreements(table("laptop", LAPTOP, seeds=1))
+    (alone,) = agreements(table("laptop", LAPTOP, seeds=1).numbers.values())
     assert (alone.kendall.low, alone.spearman.high) == (None, None)

@@ -39,7 +39,7 @@ def test_the_file_with_correlations_and_claims(table: Build, tmp_path: Path) -> 
     """
     made = table("laptop")
     counted = [f"5b,,,{name},{n},," for name, n in (("claims_hold", 3), ("claims_fail", 1), ("claims_undecided", 4))]
-    for orders in (tuple(agreements(made)), ()):
+    for orders in (tuple(agreements(made.numbers.values())), ()):
         paths = write_table(replace(made, agreements=orders, claims=(3, 1, 4)), tmp_path)
         header, *lines = paths[0].read_text().splitlines()
         assert header == "table,metric,rows,measure,value,low,high"
