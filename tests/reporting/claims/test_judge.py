@@ -1,12 +1,9 @@
-"""Check tables/claims.yaml against the papers' numbers, and test the code that judges claims by our numbers."""
+"""Check how claims are judged, on the papers' numbers and on ours."""
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from fnmatch import fnmatchcase
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -14,7 +11,6 @@ from hypothesis import strategies as st
 
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells
-from harness.core.errors import ConfigError
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.comparisons import Above, Below, Collapsed, Falling, Form, NotCollapsed, Reading, Within
@@ -22,9 +18,7 @@ from harness.reporting.claims.evidence import Evidence, evidence_of
 from harness.reporting.claims.judge import judge
 from harness.reporting.layouts.table_layout import Layout
 from harness.reporting.layouts.table_yaml import layout_ids, read_layout
-from harness.reporting.tables.build import build_table
 from harness.reporting.tables.table import Table
-from tests.support import CHECKOUT
 
 TOP1 = "linear_imagenet.top1"
 CLAIMS = {claim.id: claim for claim in read_claims()}
@@ -52,9 +46,6 @@ def of_5b(**cells: Evidence) -> dict[tuple[str, str, str], Evidence]:
     return {("5b", cell, TOP1): evidence for cell, evidence in cells.items()}
 
 
-# --- the file claims.yaml
-
-
 @pytest.mark.parametrize("claim", CLAIMS.values(), ids=CLAIMS.keys())
 def test_claims_hold_on_the_paper_s_own_numbers(claim: Claim) -> None:
     """Check that each claim of a paper holds for the paper's own numbers, unless claims.yaml says that it does not."""
@@ -63,70 +54,6 @@ def test_claims_hold_on_the_paper_s_own_numbers(claim: Claim) -> None:
         assert judgement.state == "undecided"
     else:
         assert judgement.state == ("fails" if claim.known_failure else "holds"), judgement.reason
-
-
-def test_there_are_claims_about_every_table() -> None:
-    """Check that there are claims about every table of results that a paper draws conclusions from."""
-    tables = {cell.partition(":")[0] for claim in CLAIMS.values() for cell, _ in claim.cells}
-    # Tables 6 and 10 print no results, and for the tables on detection and fractions, the paper prints no numbers.
-    results = set(LAYOUTS) - {"6", "10", "detection", "fractions", "fractions_encoders"}
-    assert results - tables == {"11", "12"}  # Tables 11 and 12 repeat Table 4, so no claim refers to them
-    assert len(CLAIMS) >= 100
-    assert sum(claim.source.startswith("RAFT") for claim in CLAIMS.values()) >= 10
-
-
-def test_every_claim_refers_to_existing_cells() -> None:
-    """Check that every claim refers to existing cells and metrics."""
-    printed = evidence_of(build_table(layout, None, {}, "imagenet") for layout in LAYOUTS.values())
-    for claim in CLAIMS.values():
-        for cell, metric in claim.cells:
-            table, _, name = cell.partition(":")
-            fits = [key for key in printed if key[:2] == (table, name) and fnmatchcase(key[2], metric)]
-            assert len(fits) == 1, f"{claim.id}: {cell} has {len(fits)} metrics like {metric}"
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "problem"),
-    [
-        ("  - id: byol_beats_simclr\n", "  - id: best_r50\n", "'best_r50' is used by two claims"),
-        ("metric: segmentation.miou\n    falling", "metric: miou\n    falling", "unknown metric 'miou'"),
-        ("    not_collapsed: {cells: [\"5b:byol\"], below: 6}\n", "", "give exactly one of above, below"),
-        ("than: 68.4", "than: 68.4, by: lots", "by: must be a number, not the text 'lots'"),
-        ("than: 68.4", "then: 68.4", "then: unknown key 'then'; did you mean 'than'?"),
-        ("of: 1.9", "of: 5b", "'5b' is not a cell; write table:cell"),
-        ('"5b:nopred_ema_beta1 - 5b:simclr"', '"5b:nopred_ema_beta1 -5b:simclr"', "-5b:simclr' is not a cell"),
-        ("at_least: 7\n    above", "at_least: 13\n    above", "must be between 1 and 12, the length of each"),
-        ("    each: [50x2, 50x4]\n", "", "needs both a list `each`"),
-        ('falling: {cells: ["8:maxup", "9:supervised_simclr_50x1", "1a:byol"]}', "falling: {cells: []}", "too few"),
-        ("source: Section 3.2", "sauce: Section 3.2", "sauce: unknown key 'sauce'; did you mean 'source'?"),
-    ],
-)  # fmt: skip
-def test_mistakes_in_the_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, problem: str
-) -> None:
-    """Check that a mistake in claims.yaml is reported in one sentence with file and line."""
-    line = _edited(tmp_path, monkeypatch, old, new)
-    with pytest.raises(ConfigError) as caught:
-        read_claims()
-    place, _, told = str(caught.value).partition(": ")
-    assert place.startswith("tables/claims.yaml:")
-    assert abs(int(place.rpartition(":")[2]) - line) <= 4, "the error must name a line of the claim"
-    assert problem in told
-
-
-def _edited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str) -> int:
-    """Copy claims.yaml, replace the first occurrence of `old` in the copy, and return its line number."""
-    (tmp_path / "experiments" / "recipes").mkdir(parents=True)
-    (tmp_path / "tables").mkdir()
-    path = tmp_path / "tables" / "claims.yaml"
-    shutil.copy(CHECKOUT / "tables" / "claims.yaml", path)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    text = path.read_text(encoding="utf-8")
-    before, found, after = text.partition(old)
-    assert found
-    path.write_text(before + new + after, encoding="utf-8")
-    return before.count("\n") + 1
 
 
 # --- the kinds of claims

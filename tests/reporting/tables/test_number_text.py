@@ -1,0 +1,48 @@
+"""Check the texts of numbers in tables."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from harness.reporting.layouts.table_layout import PaperNumber
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.number_text import ours_text, paper_text
+
+TOP1 = "linear_imagenet.top1"
+
+
+def _number(ours: float | None, half: float | None = None, metric: str = TOP1, **rest: object) -> CellNumber:
+    number = CellNumber("c", metric, ours, half, 3, 3, None, "complete", collapsed=0, diverged=0, run_keys=())
+    return replace(number, **rest)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("number", "text"),
+    [
+        (_number(72.46, 0.25), "72.5"),
+        (_number(72.46, 0.2501), "72.5 ± 0.3"),
+        (_number(72.46, 0.5, "linear_raft.top1"), "72.46 ± 0.50"),
+        (_number(-2.071, 0.0004, "pretrain.uniform"), "-2.07 ± 0.0004"),
+        (_number(1.94e-10, None, "pretrain.align"), "1.94e-10"),
+        (_number(1281167.0, None, "split.train"), "1281167"),
+        (_number(0.2, collapsed=3), "0.2 †"),
+        (_number(0.2, collapsed=1, diverged=2), "0.2 † 1/3 ‡ 2/3"),
+        (_number(71.0, not_finite=1), "71.0 § 1/3"),
+        (_number(None, not_finite=3), "-- §"),
+        (_number(None, collapsed=1), "--"),
+        (_number(None, diverged=3, metric="transfer.map11"), "-- ‡"),
+        (_number(None, status="quoted"), ""),
+    ],
+)
+def test_the_text_of_our_numbers(number: CellNumber, text: str) -> None:
+    """Check how our numbers are printed: their spread, their number of digits, and their marks."""
+    assert ours_text(number) == text
+
+
+def test_the_text_of_the_paper_s_numbers() -> None:
+    """Check how the paper's numbers are printed: with the paper's spread, or as a dash if there is no number."""
+    assert paper_text(_number(None, paper=PaperNumber(mean=18.8, half_range=0.7))) == "18.8 ± 0.7"
+    assert paper_text(_number(None, paper=PaperNumber(mean=72.5))) == "72.5"
+    assert paper_text(_number(None)) == "--"
