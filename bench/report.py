@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.commands.request import all_plans
+from harness.commands.planning import all_plans
 from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion

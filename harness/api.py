@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 import pandas as pd
 
-from harness.commands.report import layouts_of
-from harness.commands.request import addressed_cell, addressed_run, expansions_of, parse_request, with_seed
+from harness.commands.addresses import addressed_cell, addressed_run, with_seed
+from harness.commands.output import warn
+from harness.commands.rendering import layouts_of
 from harness.commands.run import run
-from harness.commands.screen import warn
 from harness.commands.search import begin, find_best
-from harness.commands.sweep import composed, declare
+from harness.commands.selection import expansions_of, parse_request
+from harness.commands.sweep_declaration import composed, declare
 from harness.config.members import Expansion, Member
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site

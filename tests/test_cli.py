@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from harness.cli import _parser, main
+from harness.cli import VERBS, main, parse_arguments
 from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.specs.run_key import plain
@@ -195,7 +195,7 @@ def test_names_of_tables(capsys: pytest.CaptureFixture[str], name: str, tables: 
 @pytest.mark.parametrize("verb", ["run", "rehearse", "plan", "status", "doctor"])
 def test_several_cell_options_are_combined(verb: str) -> None:
     """Check that several --cell options are combined, rather than the last one replacing the others."""
-    assert _parser().parse_args([verb, "5b", "--cell", "byol,simclr", "--cell", "pred_*"]).cell == [
+    assert parse_arguments([verb, "5b", "--cell", "byol,simclr", "--cell", "pred_*"]).cell == [
         "byol",
         "simclr",
         "pred_*",
@@ -264,7 +264,7 @@ def test_a_report_without_its_tracking_server(
 
 PLANS = """
 import sys
-from harness.cli import _parser, main
+from harness.cli import main
 assert main(["plan", "table5b", "--profile", "imagenet"]) == 0
 print("heavy:", sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "pandas", "numba"}))
 """
@@ -290,6 +290,31 @@ def test_version_and_help(capsys: pytest.CaptureFixture[str]) -> None:
             main([option])
         assert left.value.code == 0
         assert said in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("verb", VERBS)
+def test_every_verb_has_its_file(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as left:
+        main([verb, "--help"])
+    assert left.value.code == 0
+    assert capsys.readouterr().out.startswith(f"usage: harness {verb} [-h] ")
+
+
+LIBRARIES_OF_A_COMMAND = """
+import sys
+from harness.cli import main
+try:
+    main(sys.argv[1:])
+finally:
+    print("imported:", *sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "yaml", "rich", "pandas"}))
+"""
+
+
+@pytest.mark.parametrize(("command", "libraries"), [("--help", []), ("train no/such.json", ["torch"])])
+def test_a_command_imports_only_what_it_needs(command: str, libraries: list[str]) -> None:
+    """Check that `--help` waits for no library, and that `harness train` works on a machine that has only torch."""
+    done = _python(LIBRARIES_OF_A_COMMAND, *command.split())
+    assert done.stdout.splitlines()[-1].split() == ["imported:", *libraries], done.stderr
 
 
 def test_a_terminal_without_greek_letters() -> None:

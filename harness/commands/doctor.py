@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, replace
@@ -11,8 +12,14 @@ from itertools import groupby
 from rich.console import Console
 from rich.text import Text
 
-from harness.commands.request import chosen_cells, counted_datasets, expansions_of, parse_request, plan_of
-from harness.commands.screen import print_json
+from harness.commands.arguments import (
+    add_json,
+    add_selection,
+)
+from harness.commands.datasets import counted_datasets
+from harness.commands.output import print_json
+from harness.commands.planning import plan_of
+from harness.commands.selection import chosen_cells, expansions_of, parse_request
 from harness.config.profile import read_profile
 from harness.core.errors import CheckResult, fail, masked, one_line
 from harness.doctor.all_checks import examination
@@ -22,6 +29,12 @@ from harness.planning.site import read_site
 
 COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_selection(parser)
+    add_json(parser)
+    parser.set_defaults(command=doctor)
 
 
 def doctor(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], json: bool) -> int:

@@ -1,23 +1,24 @@
-"""`harness plan` and `harness status`: show which runs are missing, what they cost, and their progress."""
+"""`harness plan`: show which runs are missing, and what they cost."""
 
 from __future__ import annotations
 
+from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from harness.commands.request import (
-    chosen_cells,
-    expansions_of,
-    name_changed,
-    parse_request,
-    plan_of,
+from harness.commands.arguments import (
+    add_json,
+    add_selection,
+    non_negative_hours,
+    positive_int,
 )
-from harness.commands.screen import count, grid, print_grid, print_json, say
+from harness.commands.output import count, grid, print_grid, print_json, say
+from harness.commands.planning import name_changed, plan_of
+from harness.commands.selection import chosen_cells, expansions_of, parse_request
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
-from harness.core.units import format_duration
 from harness.planning.budget import (
     ONE_AT_A_TIME,
     Cluster,
@@ -33,7 +34,7 @@ from harness.planning.budget import (
 from harness.planning.cost_model import Speed
 from harness.planning.machines import Gpus
 from harness.planning.plan import Plan, Planned
-from harness.planning.progress import lines, summary, title
+from harness.planning.progress import title
 from harness.planning.site import Site, read_site
 from harness.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
 from harness.specs.costs import Form
@@ -91,6 +92,23 @@ class _Answer:
     purchase: Purchase | None
     cluster: Cluster | None
     todo: tuple[Planned, ...]
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_selection(parser)
+    add_json(parser)
+    parser.add_argument(
+        "--gpu", metavar="NAME", help="estimate costs for this type of GPU in experiments/machines.yaml, such as h100"
+    )
+    parser.add_argument("--gpus", type=positive_int, metavar="N", help="estimate the time on a cluster of N devices")
+    parser.add_argument(
+        "--gpus-per-run", type=positive_int, metavar="N", help="devices for each run (default: chosen as in a sweep)"
+    )
+    parser.add_argument(
+        "--budget-gpu-hours", type=non_negative_hours, metavar="H", help="show which tables fit into H device-hours"
+    )
+    parser.add_argument("--runs", action="store_true", help="list every run, even with several tables")
+    parser.set_defaults(command=plan)
 
 
 def plan(**arguments: Any) -> int:
@@ -407,24 +425,3 @@ def _run_data(run: Planned, made: Plan) -> dict[str, Any]:
         "fits_on_gpus": gpus,
         "gpu_memory_gb": gigabytes,
     }
-
-
-def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], json: bool) -> int:
-    """Print the progress of every run, no matter which process executes it."""
-    site = read_site()
-    expansions = chosen_cells(expansions_of(parse_request(names), profile, seeds), cell)
-    made = plan_of(expansions, profile, site)
-    name_changed(made)
-    board = lines(made, site.runs)
-    if json:
-        return print_json(
-            [
-                {"key": x.run.key, "run": title(x.run), "state": x.status, "share": x.share, "eta_s": x.eta_s}
-                for x in board
-            ]
-        )
-    for line in board:
-        eta = f", ETA {format_duration(line.eta_s)}" if line.status == "running" else ""
-        say(f"{line.status:12} {line.share:4.0%}  {title(line.run)}{eta}")
-    say(summary(board))
-    return 0

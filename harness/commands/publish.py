@@ -1,29 +1,47 @@
-"""`harness publish` and `harness compare`: write an encoder or all results for the web, and compare results."""
+"""`harness publish`: write an encoder or all results for the web."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from argparse import ArgumentParser
 from dataclasses import replace
 from pathlib import Path
-from statistics import mean
 
-from harness.commands.report import Target, as_synced, build_tables, layouts_of, live, render
-from harness.commands.request import addressed_cell, expansions_of, parse_request, plan_of, prepared_here
-from harness.commands.screen import count, grid, print_grid, say
+from harness.commands.addresses import addressed_cell
+from harness.commands.arguments import (
+    add_profile,
+)
+from harness.commands.datasets import prepared_here
+from harness.commands.output import say
+from harness.commands.planning import plan_of
+from harness.commands.rendering import Target, layouts_of, render
+from harness.commands.results import as_synced, live
+from harness.commands.selection import expansions_of, parse_request
 from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_for_user, write_whole
-from harness.core.limited_process import room_for, run_limited
+from harness.core.file_io import write_whole
 from harness.planning.site import read_site
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.specs.base import Metric
-from harness.specs.metrics import METRICS
 from harness.tracking.git_commit import current_commit
-from harness.tracking.results import ResultsFile, write_results_file
+from harness.tracking.results import write_results_file
 
 RESULTS = "results"
 
-TEXTS, NUMBERS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_profile(parser)
+    parser.add_argument(
+        "what",
+        metavar="CELL|results",
+        help="the encoder of a cell, such as table5b:byol, or table5b:byol:1 for seed 1; or all tables and figures",
+    )
+    parser.add_argument("--out", type=Path, required=True, metavar="FOLDER", help="the folder to write")
+    parser.add_argument(
+        "--license",
+        dest="licence",
+        default="apache-2.0",
+        metavar="NAME",
+        help="the licence of what is published, as the Hugging Face Hub names it (default: %(default)s)",
+    )
+    parser.set_defaults(command=publish)
 
 
 def publish(what: str, profile: str, licence: str, out: Path) -> int:
@@ -68,65 +86,3 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     card = results_card((layouts[table] for table in request.tables), profile, current_commit(), licence)
     write_whole(out / "README.md", card.encode())
     say(f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz")
-
-
-def compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
-    """Print the means in two results files for each cell and metric, and their difference with its interval."""
-    room, files = room_for(first) + room_for(second), f"{first} and {second}"
-    return run_limited(_compare, first, second, names, profile, out, room=room, files=files)
-
-
-def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
-    before, after = (_numbers(ResultsFile(file), names, profile) for file in (first, second))
-    common = [name for name in before if name in after]
-    if not common:
-        raise ConfigError(f"{first} and {second} have no results in common for these tables at profile {profile}")
-    made, rows = grid(TEXTS, NUMBERS), []
-    for table, cell, metric in common:
-        values = [list(numbers[table, cell, metric].values()) for numbers in (before, after)]
-        rows.append([f"{table}:{cell}", metric, *_row(METRICS[metric], *values)])
-        made.add_row(*rows[-1])
-    say(f"first: {first}, second: {second}, difference: second - first")
-    print_grid(made)
-    if left := len(before.keys() ^ after.keys()):
-        say(f"{count(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
-    if out is not None:
-        title = f"first: {first.name}, second: {second.name}, difference: second - first, profile: {profile}"
-        write_for_user(out, _markdown(title, rows).encode(), "name another file with --out")
-        say(f"written: {out}")
-    return 0
-
-
-def _markdown(title: str, rows: Sequence[Sequence[str]]) -> str:
-    rule = ["---"] * len(TEXTS) + ["---:"] * len(NUMBERS)
-    return f"{title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in (TEXTS + NUMBERS, rule, *rows))
-
-
-def _numbers(
-    results: ResultsFile, names: Sequence[str], profile: str
-) -> dict[tuple[str, str, str], Mapping[int, float]]:
-    """Return the results for each seed, by table, cell and metric, in the order of the tables."""
-    request = parse_request(names)
-    expansions = expansions_of(request, profile, None)
-    tables = build_tables(layouts_of(request, expansions), expansions, profile, results, Prepared())
-    return {
-        (table.layout.name, cell, metric): number.values
-        for table in tables.values()
-        for (cell, metric), number in table.numbers.items()
-        if number.values
-    }
-
-
-def _row(metric: Metric, first: Collection[float], second: Collection[float]) -> list[str]:
-    """Return the means, their difference with its interval, and the numbers of seeds, as text."""
-    from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
-
-    means = mean(first), mean(second)
-    interval = welch_interval(first, second)
-    ends = [metric.text(end) for end in interval or ()]
-    return [
-        *map(metric.text, means),
-        metric.text(means[1] - means[0]),
-        f"{ends[0]} to {ends[1]}" if ends else "-",
-        f"{len(first)}, {len(second)}",
-    ]

@@ -4,14 +4,22 @@ from __future__ import annotations
 
 import fcntl
 import shutil
+from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from harness.commands.arguments import (
+    add_cells,
+    add_profile,
+    add_table_names,
+)
+from harness.commands.datasets import ready_data
+from harness.commands.output import count, grid, print_grid, say
 from harness.commands.plan import PlanOptions, price
-from harness.commands.report import build_tables, built_folder, layouts_of, live
-from harness.commands.request import chosen_cells, expansions_of, parse_request, plan_of
-from harness.commands.run import ready_data
-from harness.commands.screen import count, grid, print_grid, say
+from harness.commands.planning import plan_of
+from harness.commands.rendering import build_tables, built_folder, layouts_of
+from harness.commands.results import live
+from harness.commands.selection import chosen_cells, expansions_of, parse_request
 from harness.config.members import Expansion
 from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
@@ -24,6 +32,13 @@ from harness.reporting.layouts.prepared_datasets import Prepared
 from harness.reporting.tables.write import write_table
 from harness.scheduling.capacity import Rehearsed
 from harness.tracking.record import FEATURES, Record, Runs
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_profile(parser)
+    add_table_names(parser)
+    add_cells(parser)
+    parser.set_defaults(command=rehearse)
 
 
 def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:

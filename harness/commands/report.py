@@ -1,71 +1,39 @@
-"""`harness report` and `harness explain`: render tables, and show which runs produced a number."""
+"""`harness report`: write tables and figures from finished runs."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from argparse import ArgumentParser
+from collections.abc import Sequence
 from pathlib import Path
 
-from harness.commands.request import (
-    Request,
-    addressed_cell,
-    addressed_run,
-    expansions_of,
-    name_changed,
-    parse_request,
-    plan_of,
-    prepared_here,
+from harness.commands.arguments import (
+    add_profile,
+    add_seeds,
+    add_table_names,
 )
-from harness.commands.screen import print_json, say, warn
-from harness.config.declarations import output_root, table_ids
-from harness.config.expand import declared_cells
-from harness.config.members import Expansion
-from harness.config.sweeps import declaration, read_sweep, sweep_folder, sweep_names
+from harness.commands.datasets import prepared_here
+from harness.commands.planning import plan_of
+from harness.commands.rendering import Target, built_folder, layouts_of, render, report_live
+from harness.commands.selection import expansions_of, parse_request
 from harness.core.errors import masked, one_line
-from harness.core.file_io import write_whole
 from harness.core.limited_process import room_for, run_limited
-from harness.planning.plan import Plan
-from harness.planning.progress import lines as board_lines
-from harness.planning.site import Site, check_built, read_site
-from harness.reporting.claims.claim import Claim
-from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.evidence import evidence_of
-from harness.reporting.claims.judge import judge, judged_alone
-from harness.reporting.explain import explanation, lines, tree
-from harness.reporting.figures.learning_curves import Curves
-from harness.reporting.figures.write import write_figure
-from harness.reporting.layouts.figure_yaml import read_figure
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.reporting.layouts.sweep_layout import sweep_layout
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import read_layout
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
-from harness.reporting.tables.markdown import render_markdown
-from harness.reporting.tables.table import Table
-from harness.reporting.tables.write import write_table
+from harness.planning.site import read_site
 from harness.tracking.code_digest import by_other_code
 from harness.tracking.results import Live, Results, ResultsFile
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import MemoryStore, Store, StoreError
-from harness.tracking.sync import sync, sync_cached
 
 
-@dataclass(frozen=True)
-class Target:
-    """The folder to which a report is written, and what its tables say about the origin of their numbers.
-
-    origin: a sentence that says where the results come from; empty if they come from runs in HARNESS_HOME.
-    changed: keys of the runs that were computed, at least in part, by code that has changed since then.
-    """
-
-    folder: Path
-    origin: str = ""
-    changed: frozenset[str] = frozenset()
-
-
-def built_folder(name: str) -> Path:
-    return output_root() / "tables" / "built" / name
+def add_arguments(parser: ArgumentParser) -> None:
+    add_profile(parser)
+    add_seeds(parser)
+    add_table_names(parser)
+    parser.add_argument(
+        "--from",
+        dest="source",
+        metavar="FILE|ADDRESS",
+        help="read results from a file written by `export-results` or from an MLflow store, not from HARNESS_HOME",
+    )
+    parser.set_defaults(command=report)
 
 
 def report(names: Sequence[str], profile: str, seeds: int | None, source: str | None = None) -> int:
@@ -110,252 +78,3 @@ def _elsewhere(source: str) -> tuple[Results, str, str]:
     results = ResultsFile(file)
     name = file.name.removesuffix(".gz").removesuffix(".json")
     return results, name, one_line(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
-
-
-def report_live(
-    request: Request,
-    layouts: Mapping[str, Layout],
-    expansions: Sequence[Expansion],
-    plan: Plan,
-    profile: str,
-    site: Site,
-) -> Prepared:
-    """Render tables and figures from the runs in HARNESS_HOME; return which datasets are prepared."""
-    prepared = prepared_here(layouts, profile, site, plan)
-    name_changed(plan)
-    render(
-        request,
-        layouts,
-        expansions,
-        profile,
-        live(plan, site),
-        under_way(plan, site),
-        prepared,
-        Target(built_folder(profile), changed=frozenset(run.key for run in plan.runs if run.other_code)),
-    )
-    return prepared
-
-
-def explain(address: str, profile: str, json: bool) -> int:
-    """Print the runs behind a cell's number, with their keys, specs, commits, environments, seeds and costs."""
-    site = read_site()
-    if ":" in address:
-        expansion = addressed_cell(address, profile)
-        results = as_synced(plan_of([expansion], profile, site, measured=False), site)
-        facts = explanation(expansion, expansion.cells[0], results)
-        told = lines(facts)
-    else:
-        record = site.runs.read(addressed_run(address, profile, site.runs))
-        assert record is not None, "addressed_run has found the record of this run"
-        facts = asdict(record)
-        told = tree(facts, 0)
-    if json:
-        return print_json(facts)
-    for line in told:
-        say(line)
-    return 0
-
-
-def check_folders(request: Request, folder: Path) -> None:
-    """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
-    own = set(request.tables).intersection(sweep_names())
-    for name in own:
-        check_built(sweep_folder(name) / folder.name)
-    if request.figures or own != set(request.tables):
-        check_built(folder)
-
-
-def layouts_of(request: Request, expansions: Sequence[Expansion]) -> dict[str, Layout]:
-    """Return the layouts of the requested tables, and of the tables whose numbers the requested figures show.
-
-    The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
-    """
-    read = (table for figure in request.figures for table in read_figure(figure)[0].tables())
-    known, own = table_ids(), {one.table: one for one in expansions if one.own}
-    return {
-        table: sweep_layout(*read_sweep(declaration(table)), own[table])
-        if table in own
-        else read_layout(table, declared_cells(table) if table in known else ())
-        for table in dict.fromkeys((*request.tables, *read))
-    }
-
-
-def render(
-    request: Request,
-    layouts: Mapping[str, Layout],
-    expansions: Sequence[Expansion],
-    profile: str,
-    results: Results,
-    under_way: Mapping[str, float],
-    prepared: Prepared,
-    target: Target,
-) -> None:
-    """Write and print the tables and draw the figures.
-
-    If all tables and figures were requested, write the HTML page too.
-    """
-    check_folders(request, target.folder)
-    claims = read_claims()
-    built = build_tables(layouts, expansions, profile, results, prepared)
-    changed = {one.table: _cells_of(one, target.changed) for one in expansions}
-    tables = {
-        name: replace(_compared(table, claims), origin=target.origin, changed=changed.get(name, ()))
-        for name, table in built.items()
-    }
-    for table in request.tables:
-        own = not tables[table].layout.has_paper
-        folder = sweep_folder(table) / target.folder.name if own else target.folder
-        written = write_table(tables[table], folder)
-        say("")
-        for line in render_markdown(tables[table]).split("\n"):
-            say(line)
-        if own:
-            expansion = next(one for one in expansions if one.table == table)
-            written += _write_sweep(tables[table], expansion, results, under_way, folder)
-        say(f"written: {_shown(written)}")
-    curves = Curves(results, expansions)
-    figures = {figure: write_figure(figure, tables, curves, target.folder) for figure in request.figures}
-    drawn = {figure: written for figure, written in figures.items() if written}
-    for written in drawn.values():
-        say(f"drawn: {_shown(written)}")
-    if empty := [figure for figure in figures if figure not in drawn]:
-        say(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
-    if request.everything:
-        papers = tuple(tables[table] for table in request.tables)
-        figures_of = [(figure, read_figure(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
-        agreement = _draw_agreement(papers, target.folder)
-        page = _page(target.folder, papers, expansions, figures_of, results, under_way, claims, agreement)
-        say(f"page: {_shown([page])}")
-
-
-def build_tables(
-    layouts: Mapping[str, Layout],
-    expansions: Sequence[Expansion],
-    profile: str,
-    results: Results,
-    prepared: Prepared,
-) -> dict[str, Table]:
-    """Return the tables by id, with the numbers of all runs that have finished so far."""
-    expanded = {expansion.table: expansion for expansion in expansions}
-    tables = {}
-    for table, layout in layouts.items():
-        expansion = expanded.get(table)
-        collected = collect(expansion, results) if expansion else {}
-        tables[table] = build_table(layout, expansion, collected, profile, prepared)
-    return tables
-
-
-def _cells_of(expansion: Expansion, runs: frozenset[str]) -> tuple[str, ...]:
-    """Return the ids of the cells that use at least one of the given runs."""
-    return tuple(dict.fromkeys(member.cell for member in expansion.members if not runs.isdisjoint(member.keys)))
-
-
-def _compared(table: Table, claims: Sequence[Claim]) -> Table:
-    """Return a table with its comparison to the paper; if the table has no numbers yet, return it unchanged."""
-    if not any(number.values for number in table.numbers.values()):
-        return table
-    from harness.reporting.tables.agreement import agreements  # noqa: PLC0415  # imports numpy
-
-    return replace(table, agreements=tuple(agreements(table.numbers.values())), claims=judged_alone(claims, table))
-
-
-def _write_sweep(
-    table: Table, expansion: Expansion, results: Results, under_way: Mapping[str, float], folder: Path
-) -> list[Path]:
-    """Draw the figure of a sweep, and write a page that shows its table, figure and learning curves."""
-    from harness.reporting.figures.sweep_figure import sweep_files  # noqa: PLC0415  # matplotlib is slow to import
-
-    files = {folder / f"{table.layout.name}.{form}": content for form, content in sweep_files(table).items()}
-    for path, content in files.items():
-        write_whole(path, content)
-    figures = [(table.layout.name, table.caption, path) for path in files if path.suffix == ".svg"]
-    return [*files, _page(folder, (table,), [expansion], figures, results, under_way, ())]
-
-
-def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
-    """Draw our numbers against the paper's; return the SVG file, or None if there are no results yet."""
-    from harness.reporting.figures.agreement_figure import agreement_files  # noqa: PLC0415  # imports matplotlib
-
-    files = {folder / f"agreement.{form}": content for form, content in agreement_files(tables).items()}
-    for path, content in files.items():
-        write_whole(path, content)
-    if files:
-        say(f"drawn: {_shown(list(files))}")
-    return next(iter(files), None)
-
-
-def _page(
-    folder: Path,
-    tables: tuple[Table, ...],
-    expansions: Sequence[Expansion],
-    figures: Sequence[tuple[str, str, Path]],
-    results: Results,
-    under_way: Mapping[str, float],
-    claims: Sequence[Claim],
-    agreement: Path | None = None,
-) -> Path:
-    """Write the page; each figure has a name, a caption and an SVG file."""
-    from harness.reporting.page import Drawing, Report, write_page  # noqa: PLC0415  # imports jinja2
-
-    evidence = evidence_of(tables)
-    page = Report(
-        profile=tables[0].profile,
-        tables=tables,
-        expansions=tuple(expansions),
-        results=results,
-        figures=tuple(Drawing(figure=name, caption=caption, path=path) for name, caption, path in figures),
-        judgements=tuple(judge(claim, evidence) for claim in claims),
-        under_way=under_way,
-        agreement=agreement,
-    )
-    return write_page(page, folder)
-
-
-def _shown(paths: Sequence[Path]) -> str:
-    root = output_root()
-    return ", ".join(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in paths)
-
-
-def under_way(plan: Plan, site: Site) -> dict[str, float]:
-    """Return the progress of each running run, from 0 to 1, or an empty dictionary if storage does not answer."""
-    left = replace(plan, runs=tuple(run for run in plan.runs if run.status != "done"))
-    try:
-        return {line.run.key: line.share for line in board_lines(left, site.runs) if line.status == "running"}
-    except OSError:
-        return {}
-
-
-def live(plan: Plan, site: Site) -> Results:
-    """Copy new results to MLflow and return all results.
-
-    If MLflow does not answer, read the results from the records of the runs.
-    """
-    # for unreadable records, `plan_of` has already printed a warning
-    keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    labels, store = plan.labels(), open_store(site)
-    try:
-        _, known = sync_cached(site.runs, store, keys, labels, warn)
-    except StoreError as error:
-        warn(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
-        store = MemoryStore(site.tracking_uri)
-        sync(site.runs, store, keys, labels, warn)
-        return Live(store, site.runs)
-    return Live(store, site.runs, known)
-
-
-def as_synced(plan: Plan, site: Site) -> Results:
-    """Return the results that MLflow would have after `harness sync`, without writing to MLflow."""
-    keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    began, store = site.runs.began(keys), MemoryStore(site.tracking_uri)
-    try:
-        found = open_store(site).find(began, began)
-        # if a run has both a record and a copy in MLflow, the record is used
-        store.runs |= {key: replace(stored, stamp="") for key, stored in found.items()}
-    except StoreError as error:
-        warn(f"{error}; reporting from {site.runs.path}")
-    sync(site.runs, store, keys, warn=warn)
-    return Live(store, site.runs)
-
-
-def open_store(site: Site) -> Store:
-    return store_at(site.tracking_uri)

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from argparse import ArgumentParser
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from harness.commands.report import built_folder, check_folders, layouts_of, open_store, report_live
-from harness.commands.request import chosen_cells, counted_datasets, expansions_of, parse_request, plan_of
-from harness.commands.screen import say, warn
+from harness.commands.arguments import (
+    NAMES_HELP,
+    add_cells,
+    add_profile,
+    add_seeds,
+)
+from harness.commands.datasets import counted_datasets, ready_data
+from harness.commands.output import say, warn
+from harness.commands.planning import plan_of
+from harness.commands.rendering import built_folder, check_folders, layouts_of, report_live
+from harness.commands.results import open_store
+from harness.commands.selection import chosen_cells, expansions_of, parse_request
 from harness.planning.plan import Plan, Planned
 from harness.planning.plan import status as standing
 from harness.planning.progress import title
@@ -20,6 +30,16 @@ from harness.tracking.sync import Syncer
 
 if TYPE_CHECKING:
     from harness.scheduling.driver import Outcome
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_profile(parser)
+    add_seeds(parser)
+    add_cells(parser)
+    # `harness run` requires a name, so that nobody starts the runs of all tables by accident
+    parser.add_argument("names", nargs="+", metavar="NAME", help=NAMES_HELP)
+    parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
+    parser.set_defaults(command=run)
 
 
 def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], redo_changed: bool = False) -> int:
@@ -65,29 +85,6 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     asked = {(one.table, cell) for one in chosen for cell in one.cells}
     lacks_data = any(where in asked or where[0] == COUNTED for where in prepared.commands)
     return 1 if failed or bad or lacks_data else 0
-
-
-def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
-    """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
-
-    Generated datasets are written when they are first needed. Raises ConfigError if a pretraining needs a missing
-    dataset that the user has to provide. Evaluations on a missing dataset are left out with a warning.
-    """
-    wanted = {run.dataset for run in plan.missing}
-    if not (wanted or counted):
-        return plan
-    from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.dataset_names import generated  # noqa: PLC0415  # imports readers and numpy
-
-    pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
-    absent = inventory.absent(wanted, site.data)
-    twins = {name for name in counted if generated(name)}
-    prepare_command.ready(twins | wanted - (absent.keys() - pretrained), site.data, say)
-    for why in absent.values():
-        warn(f"{why}; runs that need it are left out")
-    rest = plan.without(absent)
-    inventory.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
-    return rest
 
 
 def _sweep(plan: Plan, site: Site) -> Outcome:

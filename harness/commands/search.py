@@ -2,14 +2,29 @@
 
 from __future__ import annotations
 
+from argparse import ArgumentParser
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.commands.report import as_synced, build_tables, layouts_of
-from harness.commands.request import expansions_of, parse_request, plan_of
-from harness.commands.screen import count, say
-from harness.commands.sweep import SweepOptions, by_setting, composed, declare, execute, list_sweeps, run_sweep
+from harness.commands.arguments import (
+    add_profile,
+    non_negative_hours,
+    positive_int,
+)
+from harness.commands.output import count, say
+from harness.commands.planning import plan_of
+from harness.commands.rendering import build_tables, layouts_of
+from harness.commands.results import as_synced
+from harness.commands.selection import expansions_of, parse_request
+from harness.commands.sweep import execute, list_sweeps, run_sweep
+from harness.commands.sweep_declaration import composed, declare
+from harness.commands.sweep_options import (
+    SweepOptions,
+    add_settings,
+    add_training_options,
+    by_setting,
+)
 from harness.config.expand import UNTRAINED, expand, expanded
 from harness.config.members import Expansion
 from harness.config.search_space import Search
@@ -36,6 +51,46 @@ from harness.reporting.layouts.sweep_layout import TRIAL, SweepLayout
 from harness.scheduling.search_algorithms import AT_ONCE, Tried, measured, next_combinations
 from harness.specs.base import subject_of
 from harness.specs.datasets import DATASETS
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_profile(parser)
+    parser.add_argument(
+        "what",
+        nargs="?",
+        metavar="RECIPE|SEARCH",
+        help="a recipe such as byol_r50_300ep, or a search to continue; without it, list all searches and sweeps",
+    )
+    ranges = "optimizer.base_lr=log:0.05:1, evaluate.epochs=int:10:50, objective.tau_base=1-log:0.001:0.1"
+    add_settings(parser, {"--over": f"the range of a setting, such as {ranges}, or a list of values"})
+    add_training_options(parser)
+    length = parser.add_mutually_exclusive_group()
+    length.add_argument("--trials", type=positive_int, metavar="N", help="combinations to try (default: 20)")
+    length.add_argument(
+        "--budget-gpu-hours",
+        type=non_negative_hours,
+        metavar="H",
+        help="try as many combinations as H device-hours pay for",
+    )
+    parser.add_argument(
+        "--budget-hours",
+        type=non_negative_hours,
+        metavar="H",
+        help="begin no more trainings after H hours of wall time",
+    )
+    parser.add_argument("--metric", help="what trainings are compared by: knn.valid.top1 (default) or knn.valid.top5")
+    parser.add_argument(
+        "--scheduler",
+        choices=["asha", "median", "none"],
+        help="stop trainings that are worse than others, as Ray Tune's ASHA (default) or its median rule does",
+    )
+    parser.add_argument(
+        "--algorithm", choices=["random", "optuna"], help="how combinations are chosen (default: random)"
+    )
+    parser.add_argument(
+        "--seeds", type=positive_int, metavar="N", help="further seeds for the best combination (default: 3)"
+    )
+    parser.set_defaults(command=search)
 
 
 def search(

@@ -116,7 +116,7 @@ def test_table_10_counts_the_prepared_datasets(tmp_path: Path, capsys: pytest.Ca
 def test_table_10_generates_its_stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that `harness run table10` at the laptop profile generates its datasets and counts their images."""
     three = {"dtd", "voc2012", "cifar10"}
-    monkeypatch.setattr("harness.commands.request.DATASETS_COUNTED", tuple(three))
+    monkeypatch.setattr("harness.commands.datasets.DATASETS_COUNTED", tuple(three))
     assert main(["run", "table10"]) == 0
     complete = {cell for (cell, _), row in counted("laptop").items() if row["status"] == "complete"}
     assert complete == three

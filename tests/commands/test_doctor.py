@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import importlib
 import threading
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 import pytest
 
+from harness.commands import doctor as subject
 from harness.core.errors import CheckResult, fail, ok, warn
 
-# a normal import would give the function `doctor` instead of the module
-subject = importlib.import_module("harness.commands.doctor")
 Told = Callable[..., tuple[int, list[str]]]
 
 

@@ -11,7 +11,7 @@ import pandas as pd
 import pytest
 
 from harness.cli import main
-from harness.commands import maintenance
+from harness.commands import import_
 from harness.config.expand import expand
 from harness.config.sweeps import sweep_folder
 from harness.execution.context import RunContext
@@ -54,7 +54,7 @@ def test_released_encoders_stand_beside_their_published_results(
 
     Another file, or other settings of the evaluation, must not be compared with the paper's number.
     """
-    monkeypatch.setattr(maintenance, "run_limited", lambda work, *arguments, **_: work(*arguments))  # saves seconds
+    monkeypatch.setattr(import_, "run_limited", lambda work, *arguments, **_: work(*arguments))  # saves seconds
     names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
     files = [
         str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +28,7 @@ from tests.support.checkout import Checkout
 @pytest.fixture(autouse=True)
 def without_mlflow(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let commands read the records of runs only, because a new MLflow database takes seconds to create."""
-    monkeypatch.setattr(import_module("harness.commands.report"), "open_store", lambda _site: MemoryStore())
+    monkeypatch.setattr("harness.commands.results.open_store", lambda _site: MemoryStore())
 
 
 def card(folder: Path) -> tuple[dict[str, Any], str]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable
-from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -80,7 +79,7 @@ def test_cells_made_by_changed_code_are_named(
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     store = MemoryStore()
-    monkeypatch.setattr(import_module("harness.commands.report"), "open_store", lambda _site: store)
+    monkeypatch.setattr("harness.commands.results.open_store", lambda _site: store)
     keys = set()
     for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
         (member,) = expand("5b", "laptop", seeds=1, cell=cell).members

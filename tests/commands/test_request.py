@@ -7,14 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.commands.request import (
-    Request,
-    addressed_cell,
-    addressed_run,
-    chosen_cells,
-    expansions_of,
-    parse_request,
-)
+from harness.commands.addresses import addressed_cell, addressed_run
+from harness.commands.selection import Request, chosen_cells, expansions_of, parse_request
 from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.core.errors import ConfigError

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -35,7 +34,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
             write(member.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
         return 0
 
-    monkeypatch.setattr(import_module("harness.commands.search"), "run_sweep", run)
+    monkeypatch.setattr("harness.commands.search.run_sweep", run)
     return found
 
 

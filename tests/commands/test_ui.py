@@ -41,7 +41,7 @@ def test_a_port_in_use(capsys: pytest.CaptureFixture[str]) -> None:
 def test_the_page_of_a_server(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that only the address of the runs is printed, without the password, if the site uses an MLflow server."""
     monkeypatch.setenv("MLFLOW_TRACKING_URI", "https://ann:secret@mlflow.example/")
-    monkeypatch.setattr(sys.modules["harness.commands.maintenance"], "open_store", lambda _site: MemoryStore())
+    monkeypatch.setattr("harness.commands.ui.open_store", lambda _site: MemoryStore())
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a program was started"))
     assert main(["ui"]) == 0
     assert capsys.readouterr().out == "MLflow shows the runs at https://***@mlflow.example/#/experiments/1/runs\n"

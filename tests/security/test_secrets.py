@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.commands import sync_all
+from harness.commands.sync import sync_all
 from harness.core.errors import ConfigError, masked
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record, Runs
@@ -130,7 +130,7 @@ def test_successful_commands_print_no_password(
     """Check that no output or file contains the password after successful commands."""
     store = MemoryStore(f"https://user:{SECRET}@mlflow.example/base")
     monkeypatch.setenv("MLFLOW_TRACKING_URI", store.uri)
-    monkeypatch.setattr(sys.modules["harness.commands.report"], "store_at", lambda _uri: store)
+    monkeypatch.setattr("harness.commands.results.store_at", lambda _uri: store)
     for words in COMMANDS:
         assert main(list(words)) == 0, words
     said = capfd.readouterr()
@@ -171,7 +171,7 @@ def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatc
     for name, value in {"HARNESS_HOME": str(tmp_path), "MLFLOW_TRACKING_URI": uri, "MLFLOW_HOST": "0.0.0.0"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(subprocess, "Popen", start)
-    monkeypatch.setattr(sys.modules["harness.commands.maintenance"], "open_store", lambda _site: MemoryStore())
+    monkeypatch.setattr("harness.commands.sync.open_store", lambda _site: MemoryStore())
     assert main(["ui", "--port", str(free_port())]) == 2
     ((command, environment),) = started
     assert command[3:6] == ["server", "--host", "127.0.0.1"]

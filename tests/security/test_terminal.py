@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.commands.screen import say, warn
+from harness.commands.output import say, warn
 from harness.core.errors import one_line
 from harness.tracking.results import FORM
 

@@ -1,0 +1,70 @@
+"""Find the run that an address names: the beginning of a run key, or a cell such as `table5b:byol:1`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from harness.commands.selection import parse_request
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.config.sweeps import declared_names
+from harness.core.errors import ConfigError
+from harness.tracking.record import Runs
+
+
+def with_seed(address: str, seed: int | None) -> str:
+    """Add a seed to the address of a cell."""
+    if seed is None:
+        return address
+    if ":" not in address:
+        raise ConfigError(f"seed {seed}: {address} is not a cell, such as table5b:byol; leave out the seed")
+    if address.count(":") > 1:
+        raise ConfigError(f"seed {seed}: {address} already names a seed; give only one of them")
+    return f"{address}:{seed}"
+
+
+def addressed_cell(address: str, profile: str) -> Expansion:
+    """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
+    table, *rest = address.split(":")
+    tables = parse_request([table]).tables
+    if len(rest) not in (1, 2) or len(tables) != 1 or not all(rest):
+        raise ConfigError(f"'{address}': name a run by its key, or by table and cell, such as table5b:byol")
+    if tables[0] not in declared_names():
+        raise ConfigError(
+            f"no runs are declared for table {tables[0]}; its numbers come from the paper or from datasets"
+        )
+    if len(rest) == 1:
+        return expand(tables[0], profile, None, rest[0])
+    if not rest[1].isdigit():
+        raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
+    seed = int(rest[1])
+    expansion = expand(tables[0], profile, None, rest[0], also=(seed,))
+    members = tuple(member for member in expansion.members if member.seed == seed)
+    if not members:
+        known = ", ".join(str(member.seed) for member in expansion.members)
+        raise ConfigError(f"'{address}': the seeds of this cell are {known}")
+    return replace(expansion, members=members)
+
+
+def addressed_run(address: str, profile: str, runs: Runs) -> str:
+    """Return the full key of a run, given the beginning of the key or a table cell such as `table5b:byol`.
+
+    If the user named a cell, return the key of the encoder that the cell evaluates. If the user named a cell without a
+    seed, use the first seed.
+    """
+    if ":" in address:
+        return addressed_cell(address, profile).members[0].subject_key
+    fitting = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
+    if address in fitting:
+        return address
+    if len(fitting) == 1:
+        return fitting[0]
+    if not fitting:
+        if (runs.path / address).is_dir():
+            runs.read(address)  # `read` raises an error if the record belongs to another user
+        raise ConfigError(
+            f"there is no run {address} in {runs.path}; `harness status` lists the cells, such as table5b:byol"
+        )
+    raise ConfigError(
+        f"{address} matches the keys of {len(fitting)} runs, {', '.join(fitting[:4])}; give more characters"
+    )

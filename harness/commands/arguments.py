@@ -1,0 +1,79 @@
+"""Arguments that several verbs take, and the types of their values.
+
+`harness train` imports this module, so it imports only the standard library.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+from argparse import ArgumentParser, ArgumentTypeError
+
+NAMES_HELP = (
+    "tables (table5b or 5b; table14 for all its parts), figures (figure3a; `figures` for all), or `tables` for all"
+)
+
+
+def add_profile(parser: ArgumentParser) -> None:
+    parser.add_argument("--profile", default=os.environ.get("PROFILE") or "laptop", help="scale (default: %(default)s)")
+
+
+def add_seeds(parser: ArgumentParser) -> None:
+    parser.add_argument("--seeds", type=positive_int, help="number of seeds; may exceed the table's number")
+
+
+def add_cells(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--cell",
+        type=comma_separated,
+        action="extend",
+        default=[],
+        metavar="CELL[,CELL]",
+        help="only these cells, such as byol or 'byol_*,simclr'; reports always include all cells",
+    )
+
+
+def add_table_names(parser: ArgumentParser) -> None:
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{NAMES_HELP} (default: everything)")
+
+
+def add_selection(parser: ArgumentParser) -> None:
+    """Add the arguments that select runs: the profile, the seeds, the cells and the tables."""
+    add_profile(parser)
+    add_seeds(parser)
+    add_cells(parser)
+    add_table_names(parser)
+
+
+def add_run_address(parser: ArgumentParser) -> None:
+    """Add the address of one run, and the profile at which the address of a cell is meant."""
+    add_profile(parser)
+    parser.add_argument(
+        "address",
+        metavar="RUN",
+        help="a run key or its first characters, or a cell such as table5b:byol, or table5b:byol:1 for seed 1",
+    )
+
+
+def add_json(parser: ArgumentParser) -> None:
+    parser.add_argument("--json", action="store_true", help="print JSON")
+
+
+def comma_separated(text: str) -> list[str]:
+    return [name for name in text.split(",") if name]
+
+
+def positive_int(text: str) -> int:
+    if not text.isdigit() or int(text) < 1:
+        raise ArgumentTypeError(f"must be a whole number of at least 1, not {text!r}")
+    return int(text)
+
+
+def non_negative_hours(text: str) -> float:
+    try:
+        hours = float(text)
+    except ValueError:
+        hours = math.nan
+    if not 0 <= hours < math.inf:
+        raise ArgumentTypeError(f"must be a number of hours, 0 or more, not {text!r}")
+    return hours

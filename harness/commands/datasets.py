@@ -1,0 +1,74 @@
+"""Find out which datasets the selected tables need, and prepare those that can be generated."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING
+
+from harness.commands.output import say, warn
+from harness.config.profile import read_profile
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.protocol_tables import COUNTED, DATASETS_COUNTED
+from harness.specs.datasets import STAND_IN
+
+if TYPE_CHECKING:
+    pass
+
+
+def counted_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
+    """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
+    ending = STAND_IN if read_profile(profile)[0].stand_ins else ""
+    return {name: name + ending for name in DATASETS_COUNTED} if COUNTED in tables else {}
+
+
+def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> Prepared:
+    """Return the number of images in each dataset of Table 10, and the commands that prepare the missing datasets.
+
+    `plan` contains the runs of the tables; it is None if the results come from an exported file or an MLflow server.
+    """
+    counted = counted_datasets(tables, profile)
+    missing = plan.missing if plan else ()
+    if not (counted or missing):
+        return Prepared()
+    from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.storage.dataset_names import prepare_command  # noqa: PLC0415  # imports numpy
+
+    counts: dict[tuple[str, str], float] = {}
+    commands: dict[tuple[str, str], tuple[str, ...]] = {}
+    for cell, name in counted.items():
+        found = inventory.counts(name, site.data)
+        counts |= {(cell, f"split.{what}"): float(count) for what, count in found.items()}
+        if not found:
+            commands[COUNTED, cell] = (prepare_command(name),)
+    lacking = inventory.absent({run.dataset for run in missing}, site.data)
+    for run in missing:
+        for name in run.cells if run.dataset in lacking else ():
+            table, _, cell = name.removeprefix("table").partition(":")
+            known = commands.get((table, cell), ())
+            commands[table, cell] = tuple(dict.fromkeys((*known, prepare_command(run.dataset))))
+    return Prepared(counts, any(name.endswith(STAND_IN) for name in counted.values()), commands)
+
+
+def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
+    """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
+
+    Generated datasets are written when they are first needed. Raises ConfigError if a pretraining needs a missing
+    dataset that the user has to provide. Evaluations on a missing dataset are left out with a warning.
+    """
+    wanted = {run.dataset for run in plan.missing}
+    if not (wanted or counted):
+        return plan
+    from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.storage.dataset_names import generated  # noqa: PLC0415  # imports readers and numpy
+
+    pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
+    absent = inventory.absent(wanted, site.data)
+    twins = {name for name in counted if generated(name)}
+    prepare_command.ready(twins | wanted - (absent.keys() - pretrained), site.data, say)
+    for why in absent.values():
+        warn(f"{why}; runs that need it are left out")
+    rest = plan.without(absent)
+    inventory.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
+    return rest

@@ -1,0 +1,50 @@
+"""`harness evaluate`: evaluate encoders from other projects, and compare them in a table."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from harness.commands.arguments import (
+    add_profile,
+    positive_int,
+)
+from harness.commands.import_ import import_encoder
+from harness.commands.sweep import execute, run_sweep
+from harness.commands.sweep_declaration import composed, declare
+from harness.commands.sweep_options import SweepOptions, add_settings, add_sweep_options
+from harness.config.declarations import names_of
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_profile(parser)
+    parser.add_argument("encoders", nargs="+", metavar="ENCODER", help="a file, or a name from `harness import --as`")
+    settings = {"--grid": "values to try for a setting of the evaluation, such as evaluate.epochs=20,80"}
+    add_settings(parser, settings)
+    add_sweep_options(parser)
+    parser.add_argument("--seeds", type=positive_int, metavar="N", help="evaluations of each encoder (default: 1)")
+    parser.set_defaults(command=evaluate)
+
+
+def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
+    """Evaluate encoders in the same way, and write a table with their test results.
+
+    Each of `encoders` is the name of an imported encoder, or a file, which is imported under the stem of its name.
+    """
+    options = SweepOptions(what=None, test="all", **arguments)
+    # without values of the user, the evaluation is the paper's, and the table says what the profile has changed
+    options = replace(options, paper_scale=not (options.grid or options.set or options.data))
+    told = {**options.declaration(), "encoders": [*dict.fromkeys(map(_imported, encoders))]}
+    return execute(declare(*composed(told, options.name), options.profile), options, run_sweep)
+
+
+def _imported(encoder: str) -> str:
+    """Return the name of an encoder, after importing it if it is given as a file."""
+    file = Path(encoder)
+    if encoder in names_of("imported") or not file.is_file():
+        return encoder
+    import_encoder(file, file.stem)
+    return file.stem

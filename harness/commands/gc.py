@@ -1,0 +1,85 @@
+"""`harness gc`: delete the files that no table needs."""
+
+from __future__ import annotations
+
+import sys
+from argparse import ArgumentParser
+from collections.abc import Sequence
+
+from harness.commands.output import say
+from harness.commands.planning import all_plans
+from harness.core.errors import ConfigError
+from harness.planning.site import read_site
+from harness.tracking import garbage_collection
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--runs",
+        action="store_true",
+        help="also delete all files of runs that no table needs, and of finished runs that were retired",
+    )
+    parser.add_argument("--yes", action="store_true", help="delete without asking")
+    parser.set_defaults(command=gc)
+
+
+def gc(runs: bool, yes: bool) -> int:
+    """List files that can be deleted, and delete them after confirmation.
+
+    With `runs`, whole runs can be deleted too: runs that no table of this checkout needs, and finished runs that were
+    retired.
+    """
+    site = read_site()
+    plans = all_plans(site)
+    named = set().union(*(plan.keys() for plan in plans))
+    awaited = {key for plan in plans for run in plan.missing for key in run.spec.needs}
+
+    def found() -> list[garbage_collection.Rubbish]:
+        rest = garbage_collection.unnamed(site.runs, site.ray, named) if runs else ()
+        return [*garbage_collection.rubbish(site.runs, site.ray, named, awaited), *rest]
+
+    listed = found()
+    for one in listed:
+        say(f"{one.bytes / 1e6:9.1f} MB  {one.path}  ({one.why})")
+    if not runs and (others := list(garbage_collection.unnamed(site.runs, site.ray, named))):
+        said = f"runs that no table of this checkout names are kept ({len(others)}, {_megabytes(others)})"
+        say(f"{said}; `harness gc --runs` lists them too")
+    if not listed:
+        say("nothing to delete")
+        return 0
+    if not (yes or _agreed(f"Delete everything listed, {_megabytes(listed)}? [y/N] ")):
+        say(f"nothing was deleted; `harness gc {'--runs ' if runs else ''}--yes` deletes without asking")
+        return 0
+    agreed = {one.path for one in listed}
+    # search again before deleting, since a sweep may have started while the user was answering
+    going = [one for one in found() if one.path in agreed]
+    stayed = {one: error for one in going if (error := _removal_error(one))}
+    say(f"deleted {_megabytes([one for one in going if one not in stayed])}")
+    if stayed:
+        first, why = next(iter(stayed.items()))
+        problem = f"{len(stayed)} of {len(going)} could not be deleted, such as {first.path} ({why})"
+        raise ConfigError(f"{problem}; {garbage_collection.REMEDY}")
+    return 0
+
+
+def _removal_error(one: garbage_collection.Rubbish) -> str | None:
+    """Delete a file or folder; return the reason if that fails, and None otherwise."""
+    try:
+        one.remove()
+    except OSError as error:
+        return error.strerror
+    return None
+
+
+def _megabytes(listed: Sequence[garbage_collection.Rubbish]) -> str:
+    return f"{sum(one.bytes for one in listed) / 1e6:.1f} MB"
+
+
+def _agreed(question: str) -> bool:
+    """Ask the user for confirmation; return False if there is no terminal on which to answer."""
+    if not sys.stdin.isatty():
+        return False
+    try:
+        return input(question).strip().lower() in ("y", "yes")
+    except EOFError:
+        return False

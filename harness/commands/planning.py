@@ -1,0 +1,79 @@
+"""Plan the runs of tables from the records at this site."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from harness.commands.output import warn
+from harness.config.declarations import profile_names, table_ids
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.config.profile import read_profile
+from harness.config.sweeps import sweep_folder, sweep_names
+from harness.planning.cost_model import Scale, speeds
+from harness.planning.machines import machine_named
+from harness.planning.plan import Plan, make_plan
+from harness.planning.progress import title
+from harness.planning.site import Site
+from harness.planning.workers import with_sharing
+from harness.tracking.record import RecordError, Runs
+
+
+def plan_of(
+    expansions: Sequence[Expansion], profile: str, site: Site, gpu: str | None = None, measured: bool = True
+) -> Plan:
+    """Plan the runs of the tables, and estimate their costs on the GPU `gpu`, or by default on the profile's machine.
+
+    With `measured`, the estimates use the measured speeds of finished runs. Without `measured`, only the records of the
+    tables' own runs are read.
+    """
+    file, document = read_profile(profile)
+    machine = machine_named(gpu, "--gpu") if gpu else machine_named(file.machine, document.where("machine"))
+    made = make_plan(expansions, site.runs, Scale(machine, speeds(site.runs, machine) if measured else {}))
+    for run in made.runs:
+        if run.status == "unreadable":
+            _warn_of_record(run.key, site)
+    return with_sharing(made, site.gpu_share)
+
+
+def name_changed(plan: Plan) -> None:
+    """Warn the user about finished runs that were computed by code that has changed since then."""
+    changed = [title(run) for run in plan.runs if run.other_code]
+    if changed:
+        named = f"{', '.join(changed[:3])}{f' and {len(changed) - 3} more' if len(changed) > 3 else ''}"
+        remedy = "`harness run ... --redo-changed` repeats these runs"
+        warn(f"{named}: computed, at least in part, by code that has changed since then; {remedy}")
+
+
+def _warn_of_record(key: str, site: Site) -> None:
+    """Warn the user about a record that cannot be read; its run is left out, and all other runs continue."""
+    try:
+        site.runs.read(key)
+    except RecordError as error:
+        warn(str(error))
+
+
+def all_plans(site: Site) -> list[Plan]:
+    """Plan every table at the scale of every profile, with the declared seeds and all other seeds of existing runs.
+
+    Sweeps are planned for the profiles at which they have been started.
+    """
+    seeds = _seeds(site.runs)
+    plans = []
+    for profile in profile_names():
+        own = [name for name in sweep_names() if (sweep_folder(name) / profile).is_dir()]
+        expansions = [expand(table, profile, also=seeds) for table in (*table_ids(), *own)]
+        plans.append(plan_of(expansions, profile, site, measured=False))
+    return plans
+
+
+def _seeds(runs: Runs) -> set[int]:
+    """Return the seeds of all runs that ever started; users may have requested more seeds than a table declares."""
+    found = set()
+    for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
+        with suppress(RecordError):
+            record = runs.read(key)
+            seed = record.spec.get("seed") if record else None
+            found |= {seed} if isinstance(seed, int) else set()
+    return found

@@ -1,0 +1,248 @@
+"""Write the tables, the figures and the page of a report."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from harness.commands.datasets import prepared_here
+from harness.commands.output import say
+from harness.commands.planning import name_changed
+from harness.commands.results import live
+from harness.commands.selection import Request
+from harness.config.declarations import output_root, table_ids
+from harness.config.expand import declared_cells
+from harness.config.members import Expansion
+from harness.config.sweeps import declaration, read_sweep, sweep_folder, sweep_names
+from harness.core.file_io import write_whole
+from harness.planning.plan import Plan
+from harness.planning.progress import lines as board_lines
+from harness.planning.site import Site, check_built
+from harness.reporting.claims.claim import Claim
+from harness.reporting.claims.claims_yaml import read_claims
+from harness.reporting.claims.evidence import evidence_of
+from harness.reporting.claims.judge import judge, judged_alone
+from harness.reporting.figures.learning_curves import Curves
+from harness.reporting.figures.write import write_figure
+from harness.reporting.layouts.figure_yaml import read_figure
+from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.sweep_layout import sweep_layout
+from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.table import Table
+from harness.reporting.tables.write import write_table
+from harness.tracking.results import Results
+
+
+@dataclass(frozen=True)
+class Target:
+    """The folder to which a report is written, and what its tables say about the origin of their numbers.
+
+    origin: a sentence that says where the results come from; empty if they come from runs in HARNESS_HOME.
+    changed: keys of the runs that were computed, at least in part, by code that has changed since then.
+    """
+
+    folder: Path
+    origin: str = ""
+    changed: frozenset[str] = frozenset()
+
+
+def built_folder(name: str) -> Path:
+    return output_root() / "tables" / "built" / name
+
+
+def report_live(
+    request: Request,
+    layouts: Mapping[str, Layout],
+    expansions: Sequence[Expansion],
+    plan: Plan,
+    profile: str,
+    site: Site,
+) -> Prepared:
+    """Render tables and figures from the runs in HARNESS_HOME; return which datasets are prepared."""
+    prepared = prepared_here(layouts, profile, site, plan)
+    name_changed(plan)
+    render(
+        request,
+        layouts,
+        expansions,
+        profile,
+        live(plan, site),
+        under_way(plan, site),
+        prepared,
+        Target(built_folder(profile), changed=frozenset(run.key for run in plan.runs if run.other_code)),
+    )
+    return prepared
+
+
+def check_folders(request: Request, folder: Path) -> None:
+    """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
+    own = set(request.tables).intersection(sweep_names())
+    for name in own:
+        check_built(sweep_folder(name) / folder.name)
+    if request.figures or own != set(request.tables):
+        check_built(folder)
+
+
+def layouts_of(request: Request, expansions: Sequence[Expansion]) -> dict[str, Layout]:
+    """Return the layouts of the requested tables, and of the tables whose numbers the requested figures show.
+
+    The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
+    """
+    read = (table for figure in request.figures for table in read_figure(figure)[0].tables())
+    known, own = table_ids(), {one.table: one for one in expansions if one.own}
+    return {
+        table: sweep_layout(*read_sweep(declaration(table)), own[table])
+        if table in own
+        else read_layout(table, declared_cells(table) if table in known else ())
+        for table in dict.fromkeys((*request.tables, *read))
+    }
+
+
+def render(
+    request: Request,
+    layouts: Mapping[str, Layout],
+    expansions: Sequence[Expansion],
+    profile: str,
+    results: Results,
+    under_way: Mapping[str, float],
+    prepared: Prepared,
+    target: Target,
+) -> None:
+    """Write and print the tables and draw the figures.
+
+    If all tables and figures were requested, write the HTML page too.
+    """
+    check_folders(request, target.folder)
+    claims = read_claims()
+    built = build_tables(layouts, expansions, profile, results, prepared)
+    changed = {one.table: _cells_of(one, target.changed) for one in expansions}
+    tables = {
+        name: replace(_compared(table, claims), origin=target.origin, changed=changed.get(name, ()))
+        for name, table in built.items()
+    }
+    for table in request.tables:
+        own = not tables[table].layout.has_paper
+        folder = sweep_folder(table) / target.folder.name if own else target.folder
+        written = write_table(tables[table], folder)
+        say("")
+        for line in render_markdown(tables[table]).split("\n"):
+            say(line)
+        if own:
+            expansion = next(one for one in expansions if one.table == table)
+            written += _write_sweep(tables[table], expansion, results, under_way, folder)
+        say(f"written: {_shown(written)}")
+    curves = Curves(results, expansions)
+    figures = {figure: write_figure(figure, tables, curves, target.folder) for figure in request.figures}
+    drawn = {figure: written for figure, written in figures.items() if written}
+    for written in drawn.values():
+        say(f"drawn: {_shown(written)}")
+    if empty := [figure for figure in figures if figure not in drawn]:
+        say(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
+    if request.everything:
+        papers = tuple(tables[table] for table in request.tables)
+        figures_of = [(figure, read_figure(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
+        agreement = _draw_agreement(papers, target.folder)
+        page = _page(target.folder, papers, expansions, figures_of, results, under_way, claims, agreement)
+        say(f"page: {_shown([page])}")
+
+
+def build_tables(
+    layouts: Mapping[str, Layout],
+    expansions: Sequence[Expansion],
+    profile: str,
+    results: Results,
+    prepared: Prepared,
+) -> dict[str, Table]:
+    """Return the tables by id, with the numbers of all runs that have finished so far."""
+    expanded = {expansion.table: expansion for expansion in expansions}
+    tables = {}
+    for table, layout in layouts.items():
+        expansion = expanded.get(table)
+        collected = collect(expansion, results) if expansion else {}
+        tables[table] = build_table(layout, expansion, collected, profile, prepared)
+    return tables
+
+
+def _cells_of(expansion: Expansion, runs: frozenset[str]) -> tuple[str, ...]:
+    """Return the ids of the cells that use at least one of the given runs."""
+    return tuple(dict.fromkeys(member.cell for member in expansion.members if not runs.isdisjoint(member.keys)))
+
+
+def _compared(table: Table, claims: Sequence[Claim]) -> Table:
+    """Return a table with its comparison to the paper; if the table has no numbers yet, return it unchanged."""
+    if not any(number.values for number in table.numbers.values()):
+        return table
+    from harness.reporting.tables.agreement import agreements  # noqa: PLC0415  # imports numpy
+
+    return replace(table, agreements=tuple(agreements(table.numbers.values())), claims=judged_alone(claims, table))
+
+
+def _write_sweep(
+    table: Table, expansion: Expansion, results: Results, under_way: Mapping[str, float], folder: Path
+) -> list[Path]:
+    """Draw the figure of a sweep, and write a page that shows its table, figure and learning curves."""
+    from harness.reporting.figures.sweep_figure import sweep_files  # noqa: PLC0415  # matplotlib is slow to import
+
+    files = {folder / f"{table.layout.name}.{form}": content for form, content in sweep_files(table).items()}
+    for path, content in files.items():
+        write_whole(path, content)
+    figures = [(table.layout.name, table.caption, path) for path in files if path.suffix == ".svg"]
+    return [*files, _page(folder, (table,), [expansion], figures, results, under_way, ())]
+
+
+def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
+    """Draw our numbers against the paper's; return the SVG file, or None if there are no results yet."""
+    from harness.reporting.figures.agreement_figure import agreement_files  # noqa: PLC0415  # imports matplotlib
+
+    files = {folder / f"agreement.{form}": content for form, content in agreement_files(tables).items()}
+    for path, content in files.items():
+        write_whole(path, content)
+    if files:
+        say(f"drawn: {_shown(list(files))}")
+    return next(iter(files), None)
+
+
+def _page(
+    folder: Path,
+    tables: tuple[Table, ...],
+    expansions: Sequence[Expansion],
+    figures: Sequence[tuple[str, str, Path]],
+    results: Results,
+    under_way: Mapping[str, float],
+    claims: Sequence[Claim],
+    agreement: Path | None = None,
+) -> Path:
+    """Write the page; each figure has a name, a caption and an SVG file."""
+    from harness.reporting.page import Drawing, Report, write_page  # noqa: PLC0415  # imports jinja2
+
+    evidence = evidence_of(tables)
+    page = Report(
+        profile=tables[0].profile,
+        tables=tables,
+        expansions=tuple(expansions),
+        results=results,
+        figures=tuple(Drawing(figure=name, caption=caption, path=path) for name, caption, path in figures),
+        judgements=tuple(judge(claim, evidence) for claim in claims),
+        under_way=under_way,
+        agreement=agreement,
+    )
+    return write_page(page, folder)
+
+
+def _shown(paths: Sequence[Path]) -> str:
+    root = output_root()
+    return ", ".join(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in paths)
+
+
+def under_way(plan: Plan, site: Site) -> dict[str, float]:
+    """Return the progress of each running run, from 0 to 1, or an empty dictionary if storage does not answer."""
+    left = replace(plan, runs=tuple(run for run in plan.runs if run.status != "done"))
+    try:
+        return {line.run.key: line.share for line in board_lines(left, site.runs) if line.status == "running"}
+    except OSError:
+        return {}

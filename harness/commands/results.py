@@ -1,0 +1,66 @@
+"""Get the results of runs from MLflow, after sending it what is new."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from harness.commands.output import warn
+from harness.core.errors import ConfigError
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.tracking.results import Live, Results
+from harness.tracking.sqlite_store import store_at
+from harness.tracking.store import MemoryStore, Store, Stored, StoreError
+from harness.tracking.sync import sync, sync_cached
+
+
+def live(plan: Plan, site: Site) -> Results:
+    """Copy new results to MLflow and return all results.
+
+    If MLflow does not answer, read the results from the records of the runs.
+    """
+    # for unreadable records, `plan_of` has already printed a warning
+    keys = [run.key for run in plan.runs if run.status != "unreadable"]
+    labels, store = plan.labels(), open_store(site)
+    try:
+        _, known = sync_cached(site.runs, store, keys, labels, warn)
+    except StoreError as error:
+        warn(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
+        store = MemoryStore(site.tracking_uri)
+        sync(site.runs, store, keys, labels, warn)
+        return Live(store, site.runs)
+    return Live(store, site.runs, known)
+
+
+def as_synced(plan: Plan, site: Site) -> Results:
+    """Return the results that MLflow would have after `harness sync`, without writing to MLflow."""
+    keys = [run.key for run in plan.runs if run.status != "unreadable"]
+    began, store = site.runs.began(keys), MemoryStore(site.tracking_uri)
+    try:
+        found = open_store(site).find(began, began)
+        # if a run has both a record and a copy in MLflow, the record is used
+        store.runs |= {key: replace(stored, stamp="") for key, stored in found.items()}
+    except StoreError as error:
+        warn(f"{error}; reporting from {site.runs.path}")
+    sync(site.runs, store, keys, warn=warn)
+    return Live(store, site.runs)
+
+
+def open_store(site: Site) -> Store:
+    return store_at(site.tracking_uri)
+
+
+def sync_to_mlflow(
+    store: Store,
+    site: Site,
+    plans: Sequence[Plan],
+    rebuild: bool = False,
+    verify: bool = False,
+    keys: list[str] | None = None,
+) -> tuple[list[str], dict[str, Stored]]:
+    labels = {key: own for plan in plans for key, own in plan.labels().items()}
+    try:
+        return sync_cached(site.runs, store, keys or site.runs.keys(), labels, warn, rebuild, verify)
+    except StoreError as error:
+        raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None

@@ -1,0 +1,36 @@
+"""`harness retire`: take a run and its evaluations out of the tables."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+
+from harness.commands.addresses import addressed_run
+from harness.commands.arguments import (
+    add_run_address,
+)
+from harness.commands.output import say, warn
+from harness.commands.results import open_store
+from harness.core.errors import ConfigError
+from harness.planning.site import read_site
+from harness.tracking import garbage_collection
+from harness.tracking.store import StoreError
+from harness.tracking.sync import sync
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_run_address(parser)
+    parser.add_argument("--reason", required=True, help="the reason, stored in the record and in MLflow")
+    parser.set_defaults(command=retire)
+
+
+def retire(address: str, profile: str, reason: str) -> int:
+    """Retire a run, so that tables leave it out; the next sweep that needs the run trains it again."""
+    site = read_site()
+    retired = garbage_collection.retire(site.runs, addressed_run(address, profile, site.runs), reason)
+    for one in retired:
+        say(f"retired {one.kind} {one.key}")
+    try:
+        sync(site.runs, open_store(site), [one.key for one in retired], warn=warn)
+    except StoreError as error:
+        raise ConfigError(f"{error}; the runs are retired here, and `harness sync` updates MLflow later") from None
+    return 0

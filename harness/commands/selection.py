@@ -1,0 +1,98 @@
+"""Find the tables, figures and cells that the user has named."""
+
+from __future__ import annotations
+
+import fnmatch
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from harness.config.expand import expand
+from harness.config.members import Expansion
+from harness.config.sweeps import declared_names, sweep_names
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
+from harness.reporting.layouts.table_yaml import layout_ids
+
+
+@dataclass(frozen=True)
+class Request:
+    """The ids of the requested tables and figures, without repetitions, in the order in which the user named them.
+
+    everything: whether all tables and figures were requested; if so, an HTML page that shows them is written too.
+    """
+
+    tables: tuple[str, ...]
+    figures: tuple[str, ...]
+    everything: bool = False
+
+
+def parse_request(names: Sequence[str]) -> Request:
+    """Find out which tables and figures the user requested.
+
+    `table5b` and `5b` name the same table, and `table14` names all parts of Table 14. `tables`, or no name at all,
+    means all tables and figures of the papers. The name of a sweep stands for the sweep's table.
+    """
+    tables: list[str] = []
+    figures: list[str] = []
+    own = sweep_names()
+    for name in names or ["tables"]:
+        if name in ("tables", "figures"):
+            tables += layout_ids() if name == "tables" else []
+            figures += figure_ids()
+        elif name in own:
+            tables.append(name)
+        elif name.startswith("figure"):
+            figures += _parts(name.removeprefix("figure"), figure_ids(), "figure")
+        else:
+            tables += _parts(name.removeprefix("table"), layout_ids(), "table")
+    return Request(tuple(dict.fromkeys(tables)), tuple(dict.fromkeys(figures)), not names or "tables" in names)
+
+
+def _parts(name: str, known: Sequence[str], what: str) -> list[str]:
+    parts = [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]
+    if not parts:
+        whole = [f"table{one}" for one in layout_ids()] + [f"figure{one}" for one in figure_ids()]
+        raise ConfigError(unknown(name, known, what, also=["tables", "figures", *whole, *sweep_names()]))
+    return parts
+
+
+def expansions_of(request: Request, profile: str, seeds: int | None) -> list[Expansion]:
+    """Return the runs of the requested tables, and of all cells in other tables that the requested figures show.
+
+    Tables for which no runs are declared are left out.
+    """
+    known = declared_names()
+    found = {table: expand(table, profile, seeds) for table in request.tables if table in known}
+    for figure in request.figures:
+        shown = [
+            one for one in read_figure(figure)[0].references() if one.table in known and one.table not in request.tables
+        ]
+        for table in dict.fromkeys(one.table for one in shown):
+            cells = {one.cell for one in shown if one.table == table}
+            before = found[table].cells if table in found else ()
+            found[table] = _restricted(expand(table, profile, seeds), cells.union(before))
+    return list(found.values())
+
+
+def chosen_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> list[Expansion]:
+    """Return the tables with only those cells whose names match one of the patterns; without patterns, keep all cells.
+
+    The patterns may contain wildcards as in a shell.
+    """
+    if not patterns:
+        return list(expansions)
+    known = dict.fromkeys(cell for expansion in expansions for cell in expansion.cells)
+    if not known:
+        raise ConfigError("--cell: no runs are declared for the requested names, so there are no cells to choose from")
+    kept: set[str] = set()
+    for pattern in patterns:
+        if not (matches := fnmatch.filter(known, pattern)):
+            raise ConfigError(f"--cell: {unknown(pattern, known, 'cell')}")
+        kept.update(matches)
+    return [left for expansion in expansions if (left := _restricted(expansion, kept)).cells]
+
+
+def _restricted(expansion: Expansion, cells: set[str]) -> Expansion:
+    members = tuple(member for member in expansion.members if member.cell in cells)
+    return replace(expansion, cells=tuple(cell for cell in expansion.cells if cell in cells), members=members)

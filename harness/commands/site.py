@@ -1,0 +1,34 @@
+"""`harness site`: show the settings of this site."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+
+from harness.commands.output import say
+from harness.config.site_settings import VARIABLES, settings
+from harness.core.errors import ConfigError, masked
+from harness.core.from_dict import unknown
+from harness.planning.site import read_site
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("key", nargs="?", metavar="KEY", help="print only this value: home, data, tracking_uri ...")
+    parser.set_defaults(command=show_site)
+
+
+def show_site(key: str | None) -> int:
+    """Print every setting and where it was set.
+
+    If a key is given, print only the value of that setting, for use in scripts.
+    """
+    site, settings_by_name = read_site(), settings()
+    if key is not None and key not in VARIABLES:
+        raise ConfigError(unknown(key, VARIABLES, "setting"))
+    values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in VARIABLES}
+    if key is not None:
+        say(values[key])
+        return 0
+    for name, value in values.items():
+        by = settings_by_name[name].by if name in settings_by_name else "default"
+        say(f"{name:13} {masked(value) or '-'}  ({by})")
+    return 0

@@ -1,0 +1,44 @@
+"""`harness status`: show the progress of the runs."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from collections.abc import Sequence
+
+from harness.commands.arguments import (
+    add_json,
+    add_selection,
+)
+from harness.commands.output import print_json, say
+from harness.commands.planning import name_changed, plan_of
+from harness.commands.selection import chosen_cells, expansions_of, parse_request
+from harness.core.units import format_duration
+from harness.planning.progress import lines, summary, title
+from harness.planning.site import read_site
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    add_selection(parser)
+    add_json(parser)
+    parser.set_defaults(command=status)
+
+
+def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], json: bool) -> int:
+    """Print the progress of every run, no matter which process executes it."""
+    site = read_site()
+    expansions = chosen_cells(expansions_of(parse_request(names), profile, seeds), cell)
+    made = plan_of(expansions, profile, site)
+    name_changed(made)
+    board = lines(made, site.runs)
+    if json:
+        return print_json(
+            [
+                {"key": x.run.key, "run": title(x.run), "state": x.status, "share": x.share, "eta_s": x.eta_s}
+                for x in board
+            ]
+        )
+    for line in board:
+        eta = f", ETA {format_duration(line.eta_s)}" if line.status == "running" else ""
+        say(f"{line.status:12} {line.share:4.0%}  {title(line.run)}{eta}")
+    say(summary(board))
+    return 0

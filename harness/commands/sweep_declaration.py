@@ -1,0 +1,75 @@
+"""Make the declaration of a sweep from the user's options, and store it in the sweep's folder."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from harness.config.declarations import names_of
+from harness.config.expand import expanded
+from harness.config.sweeps import (
+    SweepDocument,
+    SweepFile,
+    as_table,
+    declaration,
+    is_method,
+    method_files,
+    read_sweep,
+    write_sweep,
+)
+from harness.config.yaml_document import shown
+from harness.core.errors import ConfigError
+from harness.reporting.layouts.sweep_layout import sweep_layout
+
+
+def composed(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
+    """Return the sweep with the given declaration.
+
+    By default, it is named after its recipes or encoders, its methods, its dataset and the varied settings; the name
+    of a search ends in `search`. The paths of own methods are relative to the working directory.
+    """
+    parts = [str(told["recipe"])] if "recipe" in told else ["evaluate", *told["encoders"]]
+    named = [*filter(None, [told.get("method")]), *told.get("beside", ())]
+    parts += [Path(name).stem if is_method(name) else name for name in named]
+    parts += [str(told["data"])] if told.get("data") else []
+    if told.get("method"):
+        told = {**told, "method": str(Path(told["method"]).resolve())}
+    if told.get("beside"):
+        told = {**told, "beside": [str(Path(one).resolve()) if is_method(one) else one for one in told["beside"]]}
+    over = told.get("search", {}).get("over", {})
+    settings = (*told.get("grid", ()), *told.get("paired", ()), *over)
+    parts += [setting.rpartition(".")[2] for setting in settings]
+    if over or len(parts) == 1:  # the name of the recipe alone is not allowed
+        parts.append("search" if over else "sweep")
+    name = name or "-".join(parts)
+    return read_sweep(declaration(name), typed=yaml.safe_dump({"sweep": name, **told}, sort_keys=False))
+
+
+def declare(declared: SweepFile, document: SweepDocument, profile: str) -> str:
+    """Write the declaration of a sweep to the sweep's folder, and return the name of the sweep.
+
+    If the file of the sweep's method was edited, the sweep continues with the new version.
+
+    Raises ConfigError if a setting is wrong, or if there is another sweep with this name.
+    """
+    _check(declared, document, profile)
+    path, methods = declaration(declared.sweep), method_files(declared, document)
+    copied = tuple(Path(name).name if is_method(name) else name for name in declared.beside)
+    declared = replace(declared, method=declared.method and Path(declared.method).name, beside=copied)
+    if path.exists() and read_sweep(path)[0] != declared:
+        problem = f"sweep '{declared.sweep}' exists with other settings ({shown(path)})"
+        raise ConfigError(f"{problem}; choose another name with --name, or delete its folder")
+    write_sweep(declared, methods)
+    return declared.sweep
+
+
+def _check(declared: SweepFile, document: SweepDocument, profile: str) -> None:
+    """Raise ConfigError if any run of a sweep has a wrong setting, or if its cells cannot be compared."""
+    if declared.sweep in names_of("recipes"):  # `harness sweep RECIPE` would from then on mean this sweep
+        raise document.error("sweep", f"'{declared.sweep}' is the name of a recipe; choose another name")
+    method_files(declared, document)  # checks the names of the files
+    sweep_layout(declared, document, expanded(*as_table(declared, document), profile))

@@ -1,0 +1,103 @@
+"""The options that `harness sweep`, `harness search` and `harness evaluate` share."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser, ArgumentTypeError
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from harness.core.errors import ConfigError
+
+
+@dataclass(frozen=True, kw_only=True)
+class SweepOptions:
+    """The options of `harness sweep`, named as on the command line.
+
+    what: a recipe, the YAML file of a sweep, or the name of a sweep that exists; None to list all sweeps.
+    write: a file to which the declaration of the sweep is written, instead of starting the sweep.
+    """
+
+    what: str | None
+    profile: str
+    grid: Sequence[tuple[str, str]] = ()
+    paired: Sequence[tuple[str, str]] = ()
+    set: Sequence[tuple[str, str]] = ()
+    data: str | None = None
+    method: str | None = None
+    beside: Sequence[str] = ()
+    evaluate: str | None = None
+    seeds: int | None = None
+    name: str | None = None
+    paper_scale: bool = False
+    test: str | None = None
+    write: Path | None = None
+    plan: bool = False
+
+    def declaration(self) -> dict[str, Any]:
+        """Return the declaration that the options describe; options that were not given are left out."""
+        told: dict[str, Any] = {"recipe": self.what, "evaluate": self.evaluate, "seeds": self.seeds, "data": self.data}
+        told |= {"grid": by_setting("--grid", self.grid), "paired": by_setting("--paired", self.paired)}
+        told |= {"set": {setting: _one(values) for setting, values in by_setting("--set", self.set).items()}}
+        told |= {"values": "paper" if self.paper_scale else None, "test": self.test, "method": self.method}
+        told["beside"] = list(self.beside)
+        return {key: value for key, value in told.items() if value}
+
+
+def add_settings(parser: ArgumentParser, options: dict[str, str]) -> None:
+    """Add options that can be given several times, each for another setting; `options` has their help texts."""
+    for option, text in {**options, "--set": "a new value for all runs"}.items():
+        parser.add_argument(
+            option, type=_setting_and_values, action="append", default=[], metavar="SETTING=VALUES", help=text
+        )
+
+
+def add_training_options(parser: ArgumentParser) -> None:
+    """Add the options of commands that train encoders with settings of the user."""
+    parser.add_argument("--method", metavar="FILE.py", help="train with the loss of your own method (docs/methods.md)")
+    add_sweep_options(parser)
+
+
+def add_sweep_options(parser: ArgumentParser) -> None:
+    """Add the options that sweeps, searches and evaluations have in common."""
+    parser.add_argument("--data", metavar="DATASET", help="use this dataset for training and evaluation")
+    parser.add_argument("--evaluate", metavar="NAME", help="the evaluation (default: linear_imagenet)")
+    parser.add_argument("--name", help="default: made from the other arguments")
+    parser.add_argument("--plan", action="store_true", help="show the runs and their cost, and start nothing")
+
+
+def _setting_and_values(text: str) -> tuple[str, str]:
+    setting, equals, values = text.partition("=")
+    if not (setting and equals and values):
+        raise ArgumentTypeError(f"must be SETTING=VALUES, such as objective.tau_base=0.9,0.99, not {text!r}")
+    return setting, values
+
+
+def by_setting(option: str, told: Sequence[tuple[str, str]]) -> dict[str, Any]:
+    """Return the values that were typed for each setting: a list of values, or a range such as `log:0.01:1:5`."""
+    found: dict[str, Any] = {}
+    for setting, text in told:
+        if setting in found:
+            raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
+        try:
+            values = [_number(value) for value in yaml.safe_load(f"[{text}]")]
+        except yaml.YAMLError:
+            raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
+        found[setting] = text if ":" in text else values
+    return found
+
+
+def _number(value: Any) -> Any:
+    """Convert numbers such as 1e-3, which YAML reads as text; return everything else unchanged."""
+    try:
+        return float(value) if isinstance(value, str) else value
+    except ValueError:
+        return value
+
+
+def _one(values: Any) -> Any:
+    """Return the value of an option that takes a single one; several values, or a range, are one list or text."""
+    return values[0] if isinstance(values, list) and len(values) == 1 else values

@@ -1,0 +1,29 @@
+"""`harness train SPEC.json`: execute one run from its spec, on a machine that needs only torch."""
+
+from __future__ import annotations
+
+import os
+from argparse import ArgumentParser
+from pathlib import Path
+
+from harness.commands.arguments import (
+    positive_int,
+)
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("spec", type=Path, metavar="SPEC.json")
+    parser.add_argument("--device", default="cpu", help="cpu, cuda, cuda:1 ... (default: %(default)s)")
+    parser.add_argument("--threads", type=positive_int, default=1, help="CPU threads (default: %(default)s)")
+    home = Path(os.environ.get("HARNESS_HOME") or ".harness")
+    parser.add_argument("--home", type=Path, default=home, help="folder that contains runs/ (default: %(default)s)")
+    data = os.environ.get("HARNESS_DATA")
+    parser.add_argument("--data", type=Path, default=Path(data) if data else None, help="default: data/ in --home")
+    parser.set_defaults(command=train)
+
+
+def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) -> int:
+    """Execute the run in this process and print its results."""
+    from harness.execution import standalone  # noqa: PLC0415  # imports torch, for which `--help` should not wait
+
+    return standalone.train(spec, device, threads, home, data)
