@@ -23,8 +23,8 @@ from harness.commands.selection import chosen_cells, expansions_of, parse_reques
 from harness.config.profile import read_profile
 from harness.core.errors import CheckResult, fail, masked, one_line
 from harness.doctor.all_checks import examination
-from harness.doctor.machine import STORAGE_REMEDY
 from harness.doctor.runner import SECONDS, Check, examine, run_in_thread
+from harness.doctor.storage import STORAGE_REMEDY
 from harness.planning.site import read_site
 
 COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}

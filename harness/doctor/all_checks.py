@@ -3,34 +3,26 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness.core.errors import CheckResult, DataError, UserError, failed, ok, warn
-from harness.data.preparation.inventory import check_lists
-from harness.data.storage.dataset_names import generated
-from harness.data.storage.prepared_dataset import open_dataset
+from harness.core.errors import CheckResult, UserError, ok, warn
 from harness.doctor import feeding
+from harness.doctor.checkout import checkout
 from harness.doctor.cluster import SECONDS as VISITS_SECONDS
 from harness.doctor.cluster import Cluster, alone, room, visited
-from harness.doctor.machine import (
-    SETUP,
-    STORAGE_REMEDY,
-    Question,
-    checkout,
-    decoder,
-    own_checks,
-    packages,
-    python_version,
-)
+from harness.doctor.datasets import datasets
+from harness.doctor.decoder import decoder
+from harness.doctor.free_space import free_space
+from harness.doctor.machine import Question, own_checks
+from harness.doctor.packages import SETUP, packages, python_version
 from harness.doctor.runner import SECONDS, Check, run_in_thread
-from harness.doctor.storage import free_space, keeps
+from harness.doctor.storage import STORAGE_REMEDY, keeps
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.specs.datasets import STAND_IN
 
 
 def examination(plan: Future[Plan], machine: str, counted: Collection[str], site: Site) -> list[Check]:
@@ -89,31 +81,3 @@ def _runs(plan: Plan) -> CheckResult:
     if states["unreadable"]:
         return warn("runs", found, "`harness status` lists the unreadable runs; delete their folders to run them again")
     return ok("runs", found)
-
-
-def datasets(plan: Plan, counted: Iterable[str], site: Site) -> Iterator[CheckResult]:
-    """Check the datasets that unfinished runs need, and the datasets whose images are counted in Table 10."""
-    wanted = {run.dataset for run in plan.missing} | set(counted)
-    if not wanted:
-        yield ok("dataset", "none needed")
-    for name in sorted(wanted):
-        yield _looked_at(f"dataset {name}", name, plan, site)
-
-
-def _looked_at(title: str, name: str, plan: Plan, site: Site) -> CheckResult:
-    try:
-        return ok(title, _described(name, plan, site))
-    except UserError as error:
-        if isinstance(error, DataError) and generated(name):
-            return ok(title, "generated on first use")
-        return failed(title, error, "`harness prepare` lists the datasets")
-
-
-def _described(name: str, plan: Plan, site: Site) -> str:
-    """Describe a prepared dataset; raise DataError or ConfigError, with the remedy, if runs could not use it."""
-    manifest = open_dataset(name, site.data).manifest
-    lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
-    check_lists({(name, split) for split in lists}, site.data)
-    kind = "stand-in" if name.endswith(STAND_IN) else f"from {manifest.source}" if manifest.source else "built in"
-    images = ", ".join(f"{count} {split}" for split, count in manifest.counts.items())
-    return f"{images} images, {kind}"

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 
 from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
 from harness.core.parallel_map import cores
-from harness.doctor.machine import SETUP, Question
+from harness.doctor.machine import Question
+from harness.doctor.packages import SETUP
 from harness.planning.machines import gpus_of, gpus_seen, reported_resources
 from harness.planning.plan import Plan
 from harness.planning.site import Site

@@ -22,9 +22,9 @@ from typing import Any
 
 from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
 from harness.doctor.cluster import Cluster
-from harness.doctor.machine import STORAGE_REMEDY, Question, on_node
+from harness.doctor.machine import Question, on_node
 from harness.doctor.runner import run_in_thread
-from harness.doctor.storage import Meeting, answer, meeting, unwritable
+from harness.doctor.storage import STORAGE_REMEDY, Meeting, answer, meeting, unwritable
 
 # harness.scheduling.ray_cluster sets environment variables that Ray reads when it is imported
 from harness.scheduling.ray_cluster import joined, resources, versions

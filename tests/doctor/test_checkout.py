@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.doctor.machine import checkout
+from harness.doctor.checkout import checkout
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness.config.members import Expansion
-from harness.doctor import storage as subject
-from harness.doctor.storage import free_space
+from harness.doctor import free_space as subject
+from harness.doctor.free_space import free_space
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 

@@ -16,7 +16,8 @@ from harness.core.errors import CheckResult
 from harness.core.file_io import write_json
 from harness.doctor import node_probe
 from harness.doctor.cluster import visited
-from harness.doctor.machine import Question, node_versions, on_node
+from harness.doctor.machine import Question, on_node
+from harness.doctor.packages import node_versions
 from harness.doctor.storage import answer, meeting
 from harness.planning.site import Site
 from harness.scheduling.ray_cluster import versions

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import importlib.metadata
-import sys
 from pathlib import Path
 
-import numpy as np
 import pytest
 
-from harness.doctor import machine as subject
-from harness.doctor.machine import decoder, locked, packages, python_version
+from harness.doctor import packages as subject
+from harness.doctor.packages import locked, packages, python_version
 from tests.support import CHECKOUT
 
 
@@ -67,35 +65,3 @@ def test_the_version_of_python(monkeypatch: pytest.MonkeyPatch) -> None:
     assert found.state == "fail"
     assert found.found.startswith("3.10.14 is not supported (")
     assert "HARNESS_PYTHON" in found.remedy
-
-
-@pytest.mark.ffcv
-def test_ffcv_can_be_used_if_it_is_installed() -> None:
-    """Check that `harness doctor` finds FFCV usable if it is installed."""
-    assert decoder().state == "ok"
-
-
-def test_without_ffcv(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that `harness doctor` only warns if FFCV is missing, since torchvision then decodes the images."""
-    monkeypatch.setitem(sys.modules, "ffcv", None)
-    found = decoder()
-    assert (found.state, found.found.partition(":")[0]) == ("warn", "FFCV is not installed")
-
-
-@pytest.mark.ffcv
-def test_an_ffcv_that_cannot_be_imported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that an FFCV that cannot be imported gives a warning, for example if OpenCV's library was removed."""
-    monkeypatch.setitem(sys.modules, "harness.data.loading.ffcv_reader", None)
-    found = decoder()
-    assert found.state == "warn"
-    assert found.found.startswith("FFCV does not work (")
-    assert "libopencv-dev" in found.remedy
-
-
-def test_a_torchvision_that_decodes_wrongly(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that `harness doctor` reports a failure if torchvision decodes images wrongly."""
-    import torch  # noqa: PLC0415
-    from torchvision import io  # noqa: PLC0415
-
-    monkeypatch.setattr(io, "decode_jpeg", lambda _: torch.from_numpy(np.zeros((1, 8, 8), np.uint8)))
-    assert decoder().state == "fail"

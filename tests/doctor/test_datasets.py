@@ -11,7 +11,7 @@ import pytest
 from harness.config.expand import expand
 from harness.core.errors import CheckResult, ok
 from harness.data.preparation.prepare import prepare
-from harness.doctor.all_checks import datasets
+from harness.doctor.datasets import datasets
 from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, make_plan

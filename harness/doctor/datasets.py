@@ -1,0 +1,41 @@
+"""Check whether the datasets that runs need are prepared."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from harness.core.errors import CheckResult, DataError, UserError, failed, ok
+from harness.data.preparation.inventory import check_lists
+from harness.data.storage.dataset_names import generated
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.specs.datasets import STAND_IN
+
+
+def datasets(plan: Plan, counted: Iterable[str], site: Site) -> Iterator[CheckResult]:
+    """Check the datasets that unfinished runs need, and the datasets whose images are counted in Table 10."""
+    wanted = {run.dataset for run in plan.missing} | set(counted)
+    if not wanted:
+        yield ok("dataset", "none needed")
+    for name in sorted(wanted):
+        yield _looked_at(f"dataset {name}", name, plan, site)
+
+
+def _looked_at(title: str, name: str, plan: Plan, site: Site) -> CheckResult:
+    try:
+        return ok(title, _described(name, plan, site))
+    except UserError as error:
+        if isinstance(error, DataError) and generated(name):
+            return ok(title, "generated on first use")
+        return failed(title, error, "`harness prepare` lists the datasets")
+
+
+def _described(name: str, plan: Plan, site: Site) -> str:
+    """Describe a prepared dataset; raise DataError or ConfigError, with the remedy, if runs could not use it."""
+    manifest = open_dataset(name, site.data).manifest
+    lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
+    check_lists({(name, split) for split in lists}, site.data)
+    kind = "stand-in" if name.endswith(STAND_IN) else f"from {manifest.source}" if manifest.source else "built in"
+    images = ", ".join(f"{count} {split}" for split, count in manifest.counts.items())
+    return f"{images} images, {kind}"

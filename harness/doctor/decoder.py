@@ -1,0 +1,30 @@
+"""Check whether images can be decoded."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import importlib.util
+
+from harness.core.errors import CheckResult, fail, ok, warn
+from harness.doctor.packages import SETUP
+
+
+def decoder() -> CheckResult:
+    """Check that images can be decoded: with FFCV if it can be imported, and otherwise with torchvision."""
+    import torch  # noqa: PLC0415  # importing torch takes seconds
+    from torchvision.io import decode_jpeg, encode_jpeg  # noqa: PLC0415
+
+    from harness.data.loading.loader import torch_threads_kept  # noqa: PLC0415
+
+    if decode_jpeg(encode_jpeg(torch.zeros(3, 8, 8, dtype=torch.uint8))).shape != (3, 8, 8):
+        return fail("images", "torchvision cannot decode a JPEG that it wrote", SETUP)
+    if importlib.util.find_spec("ffcv") is None:
+        return warn("images", "FFCV is not installed: torchvision decodes instead (same views, but slower)", SETUP)
+    try:
+        with torch_threads_kept():
+            import harness.data.loading.ffcv_reader  # noqa: F401, PLC0415
+    except ImportError as error:
+        found = f"FFCV does not work ({error}): torchvision decodes instead (same views, but slower)"
+        remedy = "`.venv/bin/python -c 'import ffcv'` shows more; FFCV needs libopencv-dev and libturbojpeg0-dev"
+        return warn("images", found, remedy)
+    return ok("images", f"FFCV {importlib.metadata.version('ffcv')} with OpenCV and libjpeg-turbo")
