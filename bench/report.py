@@ -22,7 +22,7 @@ from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
 from harness.planning.site import read_site
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.run_key import plain
 from harness.tracking.record import Record, Runs
 from harness.tracking.sqlite_store import store_at
@@ -57,7 +57,7 @@ def records(number: int) -> Iterator[Record]:
     made: set[str] = set()
     for profile in profile_names():
         for table in table_ids():
-            metrics = read_layout(table, declared_cells(table)).metrics
+            metrics = read_table_layout(table, declared_cells(table)).metrics
             expansion = expand(table, profile)
             for key, (spec, kind) in _specs(expansion).items():
                 if key not in made:

@@ -21,7 +21,7 @@ from harness.config.members import Expansion, Member
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import SeedResult, collect
+from harness.reporting.tables.collect import SeedResult, collect_results
 from harness.specs.base import Subject, subject_of
 from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import MetricLog
@@ -136,7 +136,7 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
     rows, settings = [], []
     for expansion in expansions:
         members = {(member.cell, member.seed): member for member in expansion.members}
-        collected = collect(expansion, Live(store, runs))
+        collected = collect_results(expansion, Live(store, runs))
         tested = _tested(expansion, collected)
         for cell, found in collected.items():
             for one in found:
@@ -151,7 +151,7 @@ def _tested(expansion: Expansion, collected: Mapping[str, list[SeedResult]]) -> 
         return set(collected)
     (layout,) = layouts_of(parse_request([expansion.table]), [expansion]).values()
     arranged = build_table(layout, expansion, collected).layout
-    return {cell for cell in collected if arranged.shows(cell, "")}
+    return {cell for cell in collected if arranged.shows_result(cell, "")}
 
 
 def _result(one: SeedResult, tested: bool) -> dict[str, Any]:

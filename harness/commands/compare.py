@@ -17,7 +17,7 @@ from harness.commands.selection import expansions_of, parse_request
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user
 from harness.core.limited_process import room_for, run_limited
-from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.specs.base import Metric
 from harness.specs.metrics import METRICS
 from harness.tracking.results import ResultsFile
@@ -72,7 +72,7 @@ def _numbers(
     """Return the results for each seed, by table, cell and metric, in the order of the tables."""
     request = parse_request(names)
     expansions = expansions_of(request, profile, None)
-    tables = build_tables(layouts_of(request, expansions), expansions, profile, results, Prepared())
+    tables = build_tables(layouts_of(request, expansions), expansions, profile, results, PreparedDatasets())
     return {
         (table.layout.name, cell, metric): number.values
         for table in tables.values()

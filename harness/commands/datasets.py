@@ -9,8 +9,8 @@ from harness.commands.output import say, warn
 from harness.config.profile import read_profile
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.reporting.layouts.protocol_tables import COUNTED, DATASETS_COUNTED
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
+from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE
 from harness.specs.datasets import STAND_IN
 
 if TYPE_CHECKING:
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 def counted_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
     ending = STAND_IN if read_profile(profile)[0].stand_ins else ""
-    return {name: name + ending for name in DATASETS_COUNTED} if COUNTED in tables else {}
+    return {name: name + ending for name in COUNTED_DATASETS} if IMAGE_COUNT_TABLE in tables else {}
 
 
-def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> Prepared:
+def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> PreparedDatasets:
     """Return the number of images in each dataset of Table 10, and the commands that prepare the missing datasets.
 
     `plan` contains the runs of the tables; it is None if the results come from an exported file or an MLflow server.
@@ -31,7 +31,7 @@ def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | 
     counted = counted_datasets(tables, profile)
     missing = plan.missing if plan else ()
     if not (counted or missing):
-        return Prepared()
+        return PreparedDatasets()
     from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
     from harness.data.storage.dataset_names import prepare_command  # noqa: PLC0415  # imports numpy
 
@@ -41,14 +41,14 @@ def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | 
         found = inventory.counts(name, site.data)
         counts |= {(cell, f"split.{what}"): float(count) for what, count in found.items()}
         if not found:
-            commands[COUNTED, cell] = (prepare_command(name),)
+            commands[IMAGE_COUNT_TABLE, cell] = (prepare_command(name),)
     lacking = inventory.absent({run.dataset for run in missing}, site.data)
     for run in missing:
         for name in run.cells if run.dataset in lacking else ():
             table, _, cell = name.removeprefix("table").partition(":")
             known = commands.get((table, cell), ())
             commands[table, cell] = tuple(dict.fromkeys((*known, prepare_command(run.dataset))))
-    return Prepared(counts, any(name.endswith(STAND_IN) for name in counted.values()), commands)
+    return PreparedDatasets(counts, any(name.endswith(STAND_IN) for name in counted.values()), commands)
 
 
 def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:

@@ -14,7 +14,7 @@ from harness.commands.output import print_json, say
 from harness.commands.planning import plan_of
 from harness.commands.results import as_synced
 from harness.planning.site import read_site
-from harness.reporting.explain import explanation, lines, tree
+from harness.reporting.explain import explain_cell, format_explanation, format_tree
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -29,13 +29,13 @@ def explain(address: str, profile: str, json: bool) -> int:
     if ":" in address:
         expansion = addressed_cell(address, profile)
         results = as_synced(plan_of([expansion], profile, site, measured=False), site)
-        facts = explanation(expansion, expansion.cells[0], results)
-        told = lines(facts)
+        facts = explain_cell(expansion, expansion.cells[0], results)
+        told = format_explanation(facts)
     else:
         record = site.runs.read(addressed_run(address, profile, site.runs))
         assert record is not None, "addressed_run has found the record of this run"
         facts = asdict(record)
-        told = tree(facts, 0)
+        told = format_tree(facts, 0)
     if json:
         return print_json(facts)
     for line in told:

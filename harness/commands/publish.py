@@ -57,7 +57,7 @@ def publish(what: str, profile: str, licence: str, out: Path) -> int:
 
 def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> None:
     from harness.interop import exporting  # noqa: PLC0415  # imports torch
-    from harness.reporting.cards import model_card  # noqa: PLC0415  # imports jinja2
+    from harness.reporting.cards import render_model_card  # noqa: PLC0415  # imports jinja2
 
     (chosen, *_) = addressed_cell(address, profile).members
     if chosen.pretraining is None:
@@ -68,12 +68,12 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     site = read_site()
     results = as_synced(plan_of([cell], profile, site, measured=False), site)
     facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)
-    write_whole(out / "README.md", model_card(cell, chosen, results, facts, libraries, licence).encode())
+    write_whole(out / "README.md", render_model_card(cell, chosen, results, facts, libraries, licence).encode())
     say(f"{shown(out)}: README.md shows how to load the encoder")
 
 
 def _publish_results(profile: str, licence: str, out: Path) -> None:
-    from harness.reporting.cards import results_card  # noqa: PLC0415  # imports jinja2
+    from harness.reporting.cards import render_results_card  # noqa: PLC0415  # imports jinja2
 
     request, site = parse_request([]), read_site()
     expansions = expansions_of(request, profile, None)
@@ -83,6 +83,6 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     target = Target(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
     render(request, layouts, expansions, profile, results, {}, prepared, target)
     write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
-    card = results_card((layouts[table] for table in request.tables), profile, current_commit(), licence)
+    card = render_results_card((layouts[table] for table in request.tables), profile, current_commit(), licence)
     write_whole(out / "README.md", card.encode())
     say(f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz")

@@ -28,7 +28,7 @@ from harness.planning.machines import Gpus, machine_reporting
 from harness.planning.plan import Plan, Planned
 from harness.planning.progress import title
 from harness.planning.site import Site, check_built, check_writable, read_site
-from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
 from harness.scheduling.capacity import Rehearsed
 from harness.tracking.record import FEATURES, Record, Runs
@@ -61,7 +61,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
         say(f"rehearsing {count(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
         runs = Rehearsed(plan_of(whole, profile, real), stand_ins(short, once))
         problems, gpus = _performed(plan, runs, site)
-        tables = build_tables(layouts_of(request, short), short, profile, live(plan, site), Prepared())
+        tables = build_tables(layouts_of(request, short), short, profile, live(plan, site), PreparedDatasets())
         for table in request.tables:
             write_table(tables[table], built_folder(f"{profile}-rehearsal"))
         records = {run.key: record for run in plan.runs if (record := site.runs.read(run.key)) is not None}

@@ -21,17 +21,17 @@ from harness.planning.progress import lines as board_lines
 from harness.planning.site import Site, check_built
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.evidence import evidence_of
-from harness.reporting.claims.judge import judge, judged_alone
-from harness.reporting.figures.learning_curves import Curves
+from harness.reporting.claims.evidence import collect_evidence
+from harness.reporting.claims.judge import count_table_judgements, judge_claim
+from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.write import write_figure
-from harness.reporting.layouts.figure_yaml import read_figure
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.reporting.layouts.sweep_layout import sweep_layout
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
+from harness.reporting.layouts.sweep_layout import build_sweep_layout
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
@@ -57,12 +57,12 @@ def built_folder(name: str) -> Path:
 
 def report_live(
     request: Request,
-    layouts: Mapping[str, Layout],
+    layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     plan: Plan,
     profile: str,
     site: Site,
-) -> Prepared:
+) -> PreparedDatasets:
     """Render tables and figures from the runs in HARNESS_HOME; return which datasets are prepared."""
     prepared = prepared_here(layouts, profile, site, plan)
     name_changed(plan)
@@ -88,29 +88,29 @@ def check_folders(request: Request, folder: Path) -> None:
         check_built(folder)
 
 
-def layouts_of(request: Request, expansions: Sequence[Expansion]) -> dict[str, Layout]:
+def layouts_of(request: Request, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:
     """Return the layouts of the requested tables, and of the tables whose numbers the requested figures show.
 
     The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
     """
-    read = (table for figure in request.figures for table in read_figure(figure)[0].tables())
+    read = (table for figure in request.figures for table in read_figure_layout(figure)[0].table_ids())
     known, own = table_ids(), {one.table: one for one in expansions if one.own}
     return {
-        table: sweep_layout(*read_sweep(declaration(table)), own[table])
+        table: build_sweep_layout(*read_sweep(declaration(table)), own[table])
         if table in own
-        else read_layout(table, declared_cells(table) if table in known else ())
+        else read_table_layout(table, declared_cells(table) if table in known else ())
         for table in dict.fromkeys((*request.tables, *read))
     }
 
 
 def render(
     request: Request,
-    layouts: Mapping[str, Layout],
+    layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     profile: str,
     results: Results,
     under_way: Mapping[str, float],
-    prepared: Prepared,
+    prepared: PreparedDatasets,
     target: Target,
 ) -> None:
     """Write and print the tables and draw the figures.
@@ -122,7 +122,7 @@ def render(
     built = build_tables(layouts, expansions, profile, results, prepared)
     changed = {one.table: _cells_of(one, target.changed) for one in expansions}
     tables = {
-        name: replace(_compared(table, claims), origin=target.origin, changed=changed.get(name, ()))
+        name: replace(_compared(table, claims), origin=target.origin, changed_code_cells=changed.get(name, ()))
         for name, table in built.items()
     }
     for table in request.tables:
@@ -136,7 +136,7 @@ def render(
             expansion = next(one for one in expansions if one.table == table)
             written += _write_sweep(tables[table], expansion, results, under_way, folder)
         say(f"written: {_shown(written)}")
-    curves = Curves(results, expansions)
+    curves = CurveReader(results, expansions)
     figures = {figure: write_figure(figure, tables, curves, target.folder) for figure in request.figures}
     drawn = {figure: written for figure, written in figures.items() if written}
     for written in drawn.values():
@@ -145,25 +145,25 @@ def render(
         say(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     if request.everything:
         papers = tuple(tables[table] for table in request.tables)
-        figures_of = [(figure, read_figure(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
+        figures_of = [(figure, read_figure_layout(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
         agreement = _draw_agreement(papers, target.folder)
         page = _page(target.folder, papers, expansions, figures_of, results, under_way, claims, agreement)
         say(f"page: {_shown([page])}")
 
 
 def build_tables(
-    layouts: Mapping[str, Layout],
+    layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     profile: str,
     results: Results,
-    prepared: Prepared,
+    prepared: PreparedDatasets,
 ) -> dict[str, Table]:
     """Return the tables by id, with the numbers of all runs that have finished so far."""
     expanded = {expansion.table: expansion for expansion in expansions}
     tables = {}
     for table, layout in layouts.items():
         expansion = expanded.get(table)
-        collected = collect(expansion, results) if expansion else {}
+        collected = collect_results(expansion, results) if expansion else {}
         tables[table] = build_table(layout, expansion, collected, profile, prepared)
     return tables
 
@@ -177,18 +177,22 @@ def _compared(table: Table, claims: Sequence[Claim]) -> Table:
     """Return a table with its comparison to the paper; if the table has no numbers yet, return it unchanged."""
     if not any(number.values for number in table.numbers.values()):
         return table
-    from harness.reporting.tables.agreement import agreements  # noqa: PLC0415  # imports numpy
+    from harness.reporting.tables.agreement import measure_rank_agreement  # noqa: PLC0415  # imports numpy
 
-    return replace(table, agreements=tuple(agreements(table.numbers.values())), claims=judged_alone(claims, table))
+    return replace(
+        table,
+        agreements=tuple(measure_rank_agreement(table.numbers.values())),
+        claim_counts=count_table_judgements(claims, table),
+    )
 
 
 def _write_sweep(
     table: Table, expansion: Expansion, results: Results, under_way: Mapping[str, float], folder: Path
 ) -> list[Path]:
     """Draw the figure of a sweep, and write a page that shows its table, figure and learning curves."""
-    from harness.reporting.figures.sweep_figure import sweep_files  # noqa: PLC0415  # matplotlib is slow to import
+    from harness.reporting.figures.sweep_figure import render_sweep_figure  # noqa: PLC0415  # matplotlib is slow to import
 
-    files = {folder / f"{table.layout.name}.{form}": content for form, content in sweep_files(table).items()}
+    files = {folder / f"{table.layout.name}.{form}": content for form, content in render_sweep_figure(table).items()}
     for path, content in files.items():
         write_whole(path, content)
     figures = [(table.layout.name, table.caption, path) for path in files if path.suffix == ".svg"]
@@ -197,9 +201,9 @@ def _write_sweep(
 
 def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
     """Draw our numbers against the paper's; return the SVG file, or None if there are no results yet."""
-    from harness.reporting.figures.agreement_figure import agreement_files  # noqa: PLC0415  # imports matplotlib
+    from harness.reporting.figures.agreement_figure import render_agreement_figure  # noqa: PLC0415  # imports matplotlib
 
-    files = {folder / f"agreement.{form}": content for form, content in agreement_files(tables).items()}
+    files = {folder / f"agreement.{form}": content for form, content in render_agreement_figure(tables).items()}
     for path, content in files.items():
         write_whole(path, content)
     if files:
@@ -218,17 +222,17 @@ def _page(
     agreement: Path | None = None,
 ) -> Path:
     """Write the page; each figure has a name, a caption and an SVG file."""
-    from harness.reporting.page import Drawing, Report, write_page  # noqa: PLC0415  # imports jinja2
+    from harness.reporting.page import FigureFile, Report, write_page  # noqa: PLC0415  # imports jinja2
 
-    evidence = evidence_of(tables)
+    evidence = collect_evidence(tables)
     page = Report(
         profile=tables[0].profile,
         tables=tables,
         expansions=tuple(expansions),
         results=results,
-        figures=tuple(Drawing(figure=name, caption=caption, path=path) for name, caption, path in figures),
-        judgements=tuple(judge(claim, evidence) for claim in claims),
-        under_way=under_way,
+        figures=tuple(FigureFile(figure=name, caption=caption, path=path) for name, caption, path in figures),
+        judgements=tuple(judge_claim(claim, evidence) for claim in claims),
+        run_progress=under_way,
         agreement=agreement,
     )
     return write_page(page, folder)

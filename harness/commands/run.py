@@ -23,7 +23,7 @@ from harness.planning.plan import Plan, Planned
 from harness.planning.plan import status as standing
 from harness.planning.progress import title
 from harness.planning.site import Site, check_writable, read_site
-from harness.reporting.layouts.protocol_tables import COUNTED
+from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.tracking.garbage_collection import retire
 from harness.tracking.record import Record, RecordError
 from harness.tracking.sync import Syncer
@@ -83,7 +83,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     failed = outcome is not None and bool(outcome.failed or outcome.skipped)
     bad = any(_is_bad(one, site) for one in plan.runs)
     asked = {(one.table, cell) for one in chosen for cell in one.cells}
-    lacks_data = any(where in asked or where[0] == COUNTED for where in prepared.commands)
+    lacks_data = any(where in asked or where[0] == IMAGE_COUNT_TABLE for where in prepared.commands)
     return 1 if failed or bad or lacks_data else 0
 
 

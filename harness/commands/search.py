@@ -46,8 +46,8 @@ from harness.config.sweeps import (
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_json
 from harness.planning.site import read_site
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.reporting.layouts.sweep_layout import TRIAL, SweepLayout
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
+from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
 from harness.scheduling.search_algorithms import AT_ONCE, Tried, measured, next_combinations
 from harness.specs.base import subject_of
 from harness.specs.datasets import DATASETS
@@ -281,10 +281,10 @@ def _best_trial(name: str, profile: str) -> int:
     site, request = read_site(), parse_request([name])
     expansions = expansions_of(request, profile, None)
     results = as_synced(plan_of(expansions, profile, site, measured=False), site)
-    table = build_tables(layouts_of(request, expansions), expansions, profile, results, Prepared())[name]
+    table = build_tables(layouts_of(request, expansions), expansions, profile, results, PreparedDatasets())[name]
     layout = table.layout
     assert isinstance(layout, SweepLayout), "a search has the layout of a sweep"
     best = layout.rows[0]
-    if table.numbers[str(best["cell"]), layout.held_out].ours is None:
+    if table.numbers[str(best["cell"]), layout.held_out_metric].ours is None:
         raise ConfigError(f"no training of search '{name}' has a result; try other ranges under another --name")
-    return int(str(best[TRIAL]))
+    return int(str(best[TRIAL_COLUMN]))

@@ -11,8 +11,8 @@ from harness.config.members import Expansion
 from harness.config.sweeps import declared_names, sweep_names
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
-from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
-from harness.reporting.layouts.table_yaml import layout_ids
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
+from harness.reporting.layouts.table_yaml import table_layout_ids
 
 
 @dataclass(frozen=True)
@@ -38,21 +38,21 @@ def parse_request(names: Sequence[str]) -> Request:
     own = sweep_names()
     for name in names or ["tables"]:
         if name in ("tables", "figures"):
-            tables += layout_ids() if name == "tables" else []
+            tables += table_layout_ids() if name == "tables" else []
             figures += figure_ids()
         elif name in own:
             tables.append(name)
         elif name.startswith("figure"):
             figures += _parts(name.removeprefix("figure"), figure_ids(), "figure")
         else:
-            tables += _parts(name.removeprefix("table"), layout_ids(), "table")
+            tables += _parts(name.removeprefix("table"), table_layout_ids(), "table")
     return Request(tuple(dict.fromkeys(tables)), tuple(dict.fromkeys(figures)), not names or "tables" in names)
 
 
 def _parts(name: str, known: Sequence[str], what: str) -> list[str]:
     parts = [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]
     if not parts:
-        whole = [f"table{one}" for one in layout_ids()] + [f"figure{one}" for one in figure_ids()]
+        whole = [f"table{one}" for one in table_layout_ids()] + [f"figure{one}" for one in figure_ids()]
         raise ConfigError(unknown(name, known, what, also=["tables", "figures", *whole, *sweep_names()]))
     return parts
 
@@ -66,7 +66,9 @@ def expansions_of(request: Request, profile: str, seeds: int | None) -> list[Exp
     found = {table: expand(table, profile, seeds) for table in request.tables if table in known}
     for figure in request.figures:
         shown = [
-            one for one in read_figure(figure)[0].references() if one.table in known and one.table not in request.tables
+            one
+            for one in read_figure_layout(figure)[0].cell_references()
+            if one.table in known and one.table not in request.tables
         ]
         for table in dict.fromkeys(one.table for one in shown):
             cells = {one.cell for one in shown if one.table == table}

@@ -23,7 +23,7 @@ from harness.config.sweeps import (
 )
 from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.sweep_layout import sweep_layout
+from harness.reporting.layouts.sweep_layout import build_sweep_layout
 
 
 def composed(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
@@ -72,4 +72,4 @@ def _check(declared: SweepFile, document: SweepDocument, profile: str) -> None:
     if declared.sweep in names_of("recipes"):  # `harness sweep RECIPE` would from then on mean this sweep
         raise document.error("sweep", f"'{declared.sweep}' is the name of a recipe; choose another name")
     method_files(declared, document)  # checks the names of the files
-    sweep_layout(declared, document, expanded(*as_table(declared, document), profile))
+    build_sweep_layout(declared, document, expanded(*as_table(declared, document), profile))

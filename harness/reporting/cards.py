@@ -8,15 +8,15 @@ from typing import Any
 import yaml
 
 from harness.config.members import Expansion, Member
-from harness.reporting.explain import explanation
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.page import environment
+from harness.reporting.explain import explain_cell
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.page import template_environment
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
 
 # the Hub's names of tasks, by the labels of the dataset
-TASKS = {
+HUB_TASKS = {
     "class": "image-classification",
     "labels": "image-classification",
     "mask": "image-segmentation",
@@ -25,7 +25,7 @@ TASKS = {
 }
 
 
-def model_card(
+def render_model_card(
     expansion: Expansion,
     member: Member,
     results: Results,
@@ -45,8 +45,8 @@ def model_card(
 
     """
     name = f"{expansion.name}:{member.cell}:{member.seed}"
-    seeds = explanation(expansion, member.cell, results)["seeds"]
-    numbers = {seed["seed"]: _numbers(seed) for seed in seeds}
+    seeds = explain_cell(expansion, member.cell, results)["seeds"]
+    numbers = {seed["seed"]: _seed_metrics(seed) for seed in seeds}
     datasets = list(dict.fromkeys([facts["spec"]["data"]["dataset"], member.evaluation.data.dataset]))
     supervised = facts["spec"]["objective"]["name"] == "supervised"
     metadata = {
@@ -55,7 +55,7 @@ def model_card(
         "pipeline_tag": "image-feature-extraction",
         "tags": ["supervised-learning" if supervised else "self-supervised-learning", facts["encoder"]],
         "datasets": datasets,
-        "model-index": [{"name": name, "results": _scores(member, seeds)}],
+        "model-index": [{"name": name, "results": _hub_results(member, seeds)}],
     }
     return _render(
         "model_card.md",
@@ -73,7 +73,7 @@ def model_card(
     )
 
 
-def _scores(member: Member, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _hub_results(member: Member, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Return the test results of an encoder in the form that the Hub reads; empty if there are none yet."""
     dataset = member.evaluation.data.dataset
     (*_, evaluation) = next(seed for seed in seeds if seed["seed"] == member.seed)["runs"].values()
@@ -82,16 +82,16 @@ def _scores(member: Member, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str
         for metric, value in evaluation.get("results", {}).items()
         if metric in METRICS and ".valid." not in metric
     ]
-    task = {"type": TASKS[DATASETS[dataset].record]}
+    task = {"type": HUB_TASKS[DATASETS[dataset].record]}
     return [{"task": task, "dataset": {"type": dataset, "name": dataset}, "metrics": metrics}] if metrics else []
 
 
-def _numbers(seed: Mapping[str, Any]) -> dict[str, float]:
+def _seed_metrics(seed: Mapping[str, Any]) -> dict[str, float]:
     """Return all metrics that the runs of a seed have reported."""
     return {metric: value for run in seed["runs"].values() for metric, value in run.get("results", {}).items()}
 
 
-def results_card(layouts: Iterable[Layout], profile: str, commit: str, licence: str) -> str:
+def render_results_card(layouts: Iterable[TableLayout], profile: str, commit: str, licence: str) -> str:
     """Return the README.md of published tables, through which the Hub also shows their numbers."""
     shown = list(layouts)
     metadata = {
@@ -104,7 +104,7 @@ def results_card(layouts: Iterable[Layout], profile: str, commit: str, licence: 
 
 def _render(template: str, metadata: Mapping[str, Any], **values: Any) -> str:
     values |= {"metadata": _yaml(metadata), "licence": metadata["license"]}
-    return f"{environment().get_template(template).render(values)}\n"
+    return f"{template_environment().get_template(template).render(values)}\n"
 
 
 def _yaml(value: Mapping[str, Any]) -> str:

@@ -15,7 +15,7 @@ from harness.config.declarations import project_root, read_as, table_ids
 from harness.config.expand import declared_cells
 from harness.config.yaml_document import read_yaml, shown
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_yaml import layout_ids, read_layout
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,8 +72,8 @@ def _text(value: Any) -> str:
 
 def contradictions() -> Iterator[str]:
     declared = table_ids()
-    for table in layout_ids():
-        for doubt in read_layout(table, declared_cells(table) if table in declared else ()).doubts:
+    for table in table_layout_ids():
+        for doubt in read_table_layout(table, declared_cells(table) if table in declared else ()).doubts:
             yield f"- Table {table}: {doubt}"
 
 

@@ -8,31 +8,31 @@ from typing import Any
 
 from harness.config.members import Expansion
 from harness.core.errors import masked
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.specs.base import Spec
 from harness.tracking.record import Record
 from harness.tracking.results import Results
 from harness.tracking.store import Stored
 
 
-def explanation(expansion: Expansion, cell: str, results: Results) -> dict[str, Any]:
+def explain_cell(expansion: Expansion, cell: str, results: Results) -> dict[str, Any]:
     """Return the specs and runs that produced the numbers of a cell, as data that can be printed as JSON or as text."""
     seeds = []
-    for one in collect(expansion, results)[cell]:
-        entry: dict[str, Any] = {"seed": one.seed, "state": one.state, "runs": {}}
+    for result in collect_results(expansion, results)[cell]:
+        entry: dict[str, Any] = {"seed": result.seed, "state": result.state, "runs": {}}
         for role, key, stored in (
-            ("subject", one.subject_key, one.subject),
-            ("evaluation", one.evaluation_key, one.evaluation),
+            ("subject", result.subject_key, result.subject),
+            ("evaluation", result.evaluation_key, result.evaluation),
         ):
             # a cell without an evaluation shows metrics that its pretraining has reported
-            if role == "evaluation" and key == one.subject_key:
+            if role == "evaluation" and key == result.subject_key:
                 continue
             record, folder = results.record(key), results.folder(key)
             entry["runs"][role] = {
                 "key": key,
                 "mlflow_run": stored.run_id if stored else None,
                 "folder": str(folder) if folder else None,
-                **_facts(stored, record),
+                **_run_facts(stored, record),
             }
         seeds.append(entry)
     member = next(m for m in expansion.members if m.cell == cell)
@@ -48,7 +48,7 @@ def explanation(expansion: Expansion, cell: str, results: Results) -> dict[str, 
     }
 
 
-def _facts(stored: Stored | None, record: Record | None) -> dict[str, Any]:
+def _run_facts(stored: Stored | None, record: Record | None) -> dict[str, Any]:
     """Return what is known about a run: its state, results and flags in MLflow, and more facts from its record."""
     facts: dict[str, Any] = {}
     for source, names in (
@@ -57,11 +57,11 @@ def _facts(stored: Stored | None, record: Record | None) -> dict[str, Any]:
     ):
         facts.update({name: value for name in names if (value := getattr(source, name, None))})
     if record is not None and record.earlier:
-        facts["earlier_commits"] = [one.commit for one in record.earlier]
+        facts["earlier_commits"] = [origin.commit for origin in record.earlier]
     return facts
 
 
-def lines(explained: dict[str, Any]) -> Iterator[str]:
+def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
     """Yield the result of `explanation` as lines of text: first the common specs, then the runs of each seed."""
     yield f"{explained['cell']} at profile {explained['profile']}"
     yield f"MLflow: {explained['mlflow']}"
@@ -69,21 +69,21 @@ def lines(explained: dict[str, Any]) -> Iterator[str]:
         if part in explained:
             yield ""
             yield f"{part} (of the first seed)"
-            yield from tree(explained[part], 1)
+            yield from format_tree(explained[part], 1)
     for seed in explained["seeds"]:
         yield ""
         yield f"seed {seed['seed']}: {seed['state']}"
         for role, run in seed["runs"].items():
             yield f"  {role}"
-            yield from tree(run, 2)
+            yield from format_tree(run, 2)
 
 
-def tree(value: dict[str, Any], depth: int) -> Iterator[str]:
+def format_tree(value: dict[str, Any], depth: int) -> Iterator[str]:
     """Yield a line for each value of nested data; lines are indented below the name to which they belong."""
     for name, item in value.items():
         if isinstance(item, dict):
             yield f"{'  ' * depth}{name}"
-            yield from tree(item, depth + 1)
+            yield from format_tree(item, depth + 1)
         else:
             shown = "-" if item is None else f"{item:g}" if isinstance(item, float) else item
             yield f"{'  ' * depth}{name}: {shown}"

@@ -22,29 +22,29 @@ from harness.config.members import Expansion
 from harness.core.file_io import write_whole
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.figures.learning_curves import Curves, Line
-from harness.reporting.provenance import provenance
-from harness.reporting.tables.aggregate import Status
+from harness.reporting.figures.learning_curves import CurveReader, SeedCurve
+from harness.reporting.provenance import collect_provenance
+from harness.reporting.tables.aggregate import NumberStatus
 from harness.reporting.tables.equivalence import VerdictName
-from harness.reporting.tables.footer import footer
-from harness.reporting.tables.html import headings, rows
-from harness.reporting.tables.number_text import ours_text, paper_text
+from harness.reporting.tables.footer import footer_lines
+from harness.reporting.tables.html import html_body_rows, html_header_rows
+from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
 from harness.tracking.record import FINISHED
 from harness.tracking.results import Results
 
-TEMPLATES = Path(__file__).parent / "templates"
-CHARTED = {
+TEMPLATE_FOLDER = Path(__file__).parent / "templates"
+CHART_TITLES = {
     "pretrain.loss": "Loss",
     "pretrain.online_top1": "Online accuracy (%)",
     "pretrain.knn_valid": "kNN accuracy (%)",
 }
 CHART_WIDTH, CHART_HEIGHT = 240, 80  # width and height of a small chart, in units of the SVG image
-CHART_POINTS = 60  # largest number of points in a curve; more could not be seen in a small chart
+MAX_CHART_POINTS = 60  # largest number of points in a curve; more could not be seen in a small chart
 
 
 @dataclass(frozen=True, kw_only=True)
-class Drawing:
+class FigureFile:
     """A figure that has been drawn; `path` is its SVG file."""
 
     figure: str
@@ -56,7 +56,7 @@ class Drawing:
 class Report:
     """Everything that the page shows.
 
-    `under_way` maps the key of each run that is being executed to its progress, from 0 to 1. `agreement` is the SVG
+    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1. `agreement` is the SVG
     file that shows our numbers against the paper's.
     """
 
@@ -64,9 +64,9 @@ class Report:
     tables: tuple[Table, ...]
     expansions: tuple[Expansion, ...]
     results: Results
-    figures: tuple[Drawing, ...] = ()
+    figures: tuple[FigureFile, ...] = ()
     judgements: tuple[Judgement, ...] = ()
-    under_way: Mapping[str, float] = field(default_factory=dict)
+    run_progress: Mapping[str, float] = field(default_factory=dict)
     agreement: Path | None = None
 
     @property
@@ -80,7 +80,7 @@ class Report:
 
 
 @dataclass(frozen=True)
-class Progress:
+class RunCounts:
     """How many runs are required, finished, failed and being executed, for one table or for all tables."""
 
     required: int
@@ -108,26 +108,26 @@ def write_page(report: Report, folder: Path) -> Path:
 
 
 def render_page(report: Report) -> str:
-    style, script = (_source(name) for name in ("page.css", "page.js"))
-    behind = provenance(report.tables, report.expansions, report.results, report.under_way)
+    style, script = (_read_template(name) for name in ("page.css", "page.js"))
+    run_data = collect_provenance(report.tables, report.expansions, report.results, report.run_progress)
     numbers = [number for table in report.tables for number in table.numbers.values()]
-    complete = {table.layout.table: _complete(table) for table in report.tables}
+    complete = {table.layout.table: _count_complete(table) for table in report.tables}
     begun = [table for table in report.tables if any(n.ours is not None for n in table.numbers.values())]
-    template = environment().get_template("page.html")
+    template = template_environment().get_template("page.html")
     return template.render(
         report=report,
         begun=sorted(begun, key=lambda table: complete[table.layout.table][0] < complete[table.layout.table][1]),
         empty=[table for table in report.tables if table not in begun],
         complete=complete,
-        charts=partial(_charts, Curves(report.results, report.expansions)),
+        charts=partial(_charts, CurveReader(report.results, report.expansions)),
         stand_in=any(table.stand_in and table.layout.has_paper for table in report.tables),
         style=style,
         script=script,
         policy=f"default-src 'none'; img-src data:; style-src {_hash(style)}; script-src {_hash(script)}",
-        behind=behind,
-        overall=_progress(report.expansions, behind["runs"]),
-        progress={one.table: _progress([one], behind["runs"]) for one in report.expansions},
-        running=_running(report),
+        behind=run_data,
+        overall=_count_runs(report.expansions, run_data["runs"]),
+        progress={expansion.table: _count_runs([expansion], run_data["runs"]) for expansion in report.expansions},
+        running=_running_runs(report),
         statuses=Counter(number.status for number in numbers),
         verdicts=Counter(number.verdict.name for number in numbers if number.verdict),
         collapsed=sum(number.collapsed > 0 for number in numbers),
@@ -135,25 +135,30 @@ def render_page(report: Report) -> str:
     )
 
 
-def environment() -> Environment:
+def template_environment() -> Environment:
     """Return the templates, with the functions that they use; only HTML is escaped."""
-    made = Environment(
-        loader=FileSystemLoader(TEMPLATES),
+    templates = Environment(
+        loader=FileSystemLoader(TEMPLATE_FOLDER),
         autoescape=select_autoescape(),
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    made.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
-    made.filters |= {"ours": ours_text, "paper": paper_text, "image": _image, "tables": _tables}
-    made.globals |= {"status_names": get_args(Status), "verdict_names": get_args(VerdictName)}
-    made.globals |= {"headings": headings, "rows": rows, "footer": footer}
-    return made
+    templates.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
+    templates.filters |= {
+        "ours": format_our_number,
+        "paper": format_paper_number,
+        "image": _data_url,
+        "tables": _claim_tables,
+    }
+    templates.globals |= {"status_names": get_args(NumberStatus), "verdict_names": get_args(VerdictName)}
+    templates.globals |= {"headings": html_header_rows, "rows": html_body_rows, "footer": footer_lines}
+    return templates
 
 
-def _source(name: str) -> Markup:
+def _read_template(name: str) -> Markup:
     """Return the content of one of our templates, marked as safe to insert into the page."""
-    return Markup((TEMPLATES / name).read_text(encoding="utf-8"))  # noqa: S704  # our own templates are safe
+    return Markup((TEMPLATE_FOLDER / name).read_text(encoding="utf-8"))  # noqa: S704  # our own templates are safe
 
 
 def _hash(source: str) -> str:
@@ -162,7 +167,7 @@ def _hash(source: str) -> str:
     return f"'sha256-{base64.b64encode(digest).decode()}'"
 
 
-def _image(svg: Path) -> str:
+def _data_url(svg: Path) -> str:
     """Return an SVG file as a data URL, which embeds the image in the page.
 
     The ids and styles inside an embedded image cannot affect the page or other figures.
@@ -170,37 +175,37 @@ def _image(svg: Path) -> str:
     return f"data:image/svg+xml;base64,{base64.b64encode(svg.read_bytes()).decode()}"
 
 
-def _tables(claim: Claim) -> list[str]:
+def _claim_tables(claim: Claim) -> list[str]:
     """Return the ids of the tables to which a claim refers."""
     return list(dict.fromkeys(cell.partition(":")[0] for cell, _ in claim.cells))
 
 
-def _complete(table: Table) -> tuple[int, int]:
+def _count_complete(table: Table) -> tuple[int, int]:
     """Return how many of our numbers are complete, and how many numbers the table should have."""
     ours = [number.status for number in table.numbers.values() if number.status != "quoted"]
     return ours.count("complete"), len(ours)
 
 
-def _charts(curves: Curves, table: Table) -> Iterator[tuple[str, str, list[Chart]]]:
+def _charts(curves: CurveReader, table: Table) -> Iterator[tuple[str, str, list[Chart]]]:
     """Yield the id, name and charts of every cell whose pretrainings have reported learning curves."""
-    names = table.layout.names()
+    names = table.layout.cell_names()
     for cell in table.cells:
         charts = [
             _chart(title, curve.lines)
-            for metric, title in CHARTED.items()
+            for metric, title in CHART_TITLES.items()
             if (curve := curves.curve(table.layout.table, cell, metric)).lines
         ]
         if charts:
             yield cell, names[cell], charts
 
 
-def _chart(title: str, lines: Mapping[int, Line]) -> Chart:
+def _chart(title: str, lines: Mapping[int, SeedCurve]) -> Chart:
     """Convert learning curves to the coordinates of a chart whose x axis begins at epoch 0."""
     values = [value for line in lines.values() for _, value in line]
     low, high, epochs = min(values), max(values), max(line[-1][0] for line in lines.values())
     drawn = {}
     for seed, line in lines.items():
-        step = math.ceil(len(line) / CHART_POINTS)
+        step = math.ceil(len(line) / MAX_CHART_POINTS)
         drawn[seed] = " ".join(
             f"{CHART_WIDTH * epoch / epochs:.0f},{CHART_HEIGHT * (high - value) / (high - low or 1.0):.0f}"
             for epoch, value in (*line[:-1:step], line[-1])
@@ -208,10 +213,10 @@ def _chart(title: str, lines: Mapping[int, Line]) -> Chart:
     return Chart(title, drawn, low, high, epochs)
 
 
-def _progress(expansions: Sequence[Expansion], runs: Mapping[str, Any]) -> Progress:
+def _count_runs(expansions: Sequence[Expansion], runs: Mapping[str, Any]) -> RunCounts:
     keys = dict.fromkeys(key for expansion in expansions for key in expansion.runs())
     states = Counter(runs[key]["state"] for key in keys)
-    return Progress(
+    return RunCounts(
         required=len(keys),
         done=sum(states[state] for state in FINISHED),
         failed=states["failed"],
@@ -219,10 +224,10 @@ def _progress(expansions: Sequence[Expansion], runs: Mapping[str, Any]) -> Progr
     )
 
 
-def _running(report: Report) -> list[tuple[str, float]]:
+def _running_runs(report: Report) -> list[tuple[str, float]]:
     """Return the progress of each run that is being executed, with the name of the first cell that needs the run."""
     titles: dict[str, str] = {}
     for member in (member for expansion in report.expansions for member in expansion.members):
         for key, spec in member.specs.items():
             titles.setdefault(key, f"{spec.kind} {member.table}:{member.cell} seed {member.seed}")
-    return [(title, report.under_way[key]) for key, title in titles.items() if key in report.under_way]
+    return [(title, report.run_progress[key]) for key, title in titles.items() if key in report.run_progress]

@@ -15,34 +15,36 @@ from harness.tracking.record import Record
 from harness.tracking.results import Results, link
 from harness.tracking.store import Stored
 
-HOST = re.compile(r"[A-Za-z0-9.:_-]+")
+HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run
-PER_RUN = ("seed", "subject", "candidates")
+PER_RUN_SETTINGS = ("seed", "subject", "candidates")
 
 
-def provenance(
-    tables: Sequence[Table], expansions: Sequence[Expansion], results: Results, under_way: Mapping[str, float]
+def collect_provenance(
+    tables: Sequence[Table], expansions: Sequence[Expansion], results: Results, run_progress: Mapping[str, float]
 ) -> dict[str, Any]:
     """Return the runs, specs and values that the page shows when the user selects a number.
 
-    `under_way` maps the key of each run that is being executed to its progress, from 0 to 1.
+    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
     """
     members = [member for expansion in expansions for member in expansion.members]
-    specs = {key: spec for m in members for key, spec in m.specs.items()}
+    specs = {key: spec for member in members for key, spec in member.specs.items()}
     stored = results.find(specs)
     distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
     runs = {}
     for key, spec in specs.items():
-        shared = {name: value for name, value in plain(spec).items() if name not in PER_RUN}
+        shared = {name: value for name, value in plain(spec).items() if name not in PER_RUN_SETTINGS}
         place = distinct.setdefault(json.dumps(shared, sort_keys=True), len(distinct))
         state = "needs no run" if getattr(spec, "initial_seed", None) is not None else "pending"
-        facts = {"kind": spec.kind, "spec": place, "state": state, "share": under_way.get(key)}
+        facts = {"kind": spec.kind, "spec": place, "state": state, "share": run_progress.get(key)}
         facts["candidates"] = getattr(spec, "candidates", None)
-        runs[key] = _spec_text(facts | _stored(stored.get(key), results.uri) | _recorded(key, results))
+        runs[key] = _without_empty_values(
+            facts | _mlflow_facts(stored.get(key), results.uri) | _record_facts(key, results)
+        )
     cells: dict[str, list[dict[str, Any]]] = {}
-    for m in members:
-        behind = {"seed": m.seed, "subject": m.subject_key, "evaluation": m.evaluation_key}
-        cells.setdefault(f"{m.table}:{m.cell}", []).append(behind)
+    for member in members:
+        seed_keys = {"seed": member.seed, "subject": member.subject_key, "evaluation": member.evaluation_key}
+        cells.setdefault(f"{member.table}:{member.cell}", []).append(seed_keys)
     values = {
         f"{table.layout.table}:{cell}:{metric}": {str(seed): f"{value:.6g}" for seed, value in number.values.items()}
         for table in tables
@@ -52,24 +54,24 @@ def provenance(
     return {"cells": cells, "runs": runs, "specs": [json.loads(text) for text in distinct], "values": values}
 
 
-def _spec_text(facts: dict[str, Any]) -> dict[str, Any]:
+def _without_empty_values(facts: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in facts.items() if value not in (None, "", ())}
 
 
-def _stored(stored: Stored | None, uri: str) -> dict[str, Any]:
+def _mlflow_facts(stored: Stored | None, uri: str) -> dict[str, Any]:
     """Return the state of a run, and where MLflow shows the run."""
     if stored is None:
         return {}
     return {"state": stored.state, "mlflow": stored.run_id, "link": link(server_address(uri), stored)}
 
 
-def _recorded(key: str, results: Results) -> dict[str, Any]:
+def _record_facts(key: str, results: Results) -> dict[str, Any]:
     """Return what the record of a run says about its code, its hardware and its cost."""
     record = results.record(key)
     if record is None:
         return {}
     return {
-        "commit": ", ".join(dict.fromkeys(one.commit for one in record.origins)),
+        "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.origins)),
         "chosen": record.selection.get("chosen"),
         "hardware": _hardware(record),
         "cost": _cost(record),
@@ -105,11 +107,11 @@ def server_address(uri: str) -> str:
     Return an empty text if the results are not on a server.
     """
     try:
-        told = urlsplit(uri)
-        port = f":{told.port}" if told.port else ""
+        parts = urlsplit(uri)
+        port = f":{parts.port}" if parts.port else ""
     except ValueError:
         return ""
-    if told.scheme not in ("http", "https") or not HOST.fullmatch(told.hostname or ""):
+    if parts.scheme not in ("http", "https") or not HOST_PATTERN.fullmatch(parts.hostname or ""):
         return ""
-    host = f"[{told.hostname}]" if ":" in str(told.hostname) else told.hostname
-    return f"{told.scheme}://{host}{port}{quote(told.path, safe='/%')}"
+    host = f"[{parts.hostname}]" if ":" in str(parts.hostname) else parts.hostname
+    return f"{parts.scheme}://{host}{port}{quote(parts.path, safe='/%')}"

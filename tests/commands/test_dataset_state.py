@@ -11,14 +11,14 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand
-from harness.reporting.layouts.protocol_tables import DATASETS_COUNTED
+from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
 from harness.tracking.record import Record, Runs
 from tests.support import copy_declarations
 
-TWELVE = sorted(name for name in DATASETS_COUNTED if name not in ("imagenet", "voc2012", "places365"))
+TWELVE = sorted(name for name in COUNTED_DATASETS if name not in ("imagenet", "voc2012", "places365"))
 
 
 @pytest.fixture(autouse=True)
@@ -116,7 +116,7 @@ def test_table_10_counts_the_prepared_datasets(tmp_path: Path, capsys: pytest.Ca
 def test_table_10_generates_its_stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that `harness run table10` at the laptop profile generates its datasets and counts their images."""
     three = {"dtd", "voc2012", "cifar10"}
-    monkeypatch.setattr("harness.commands.datasets.DATASETS_COUNTED", tuple(three))
+    monkeypatch.setattr("harness.commands.datasets.COUNTED_DATASETS", tuple(three))
     assert main(["run", "table10"]) == 0
     complete = {cell for (cell, _), row in counted("laptop").items() if row["status"] == "complete"}
     assert complete == three
@@ -127,7 +127,7 @@ def test_table_10_generates_its_stand_ins(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the real datasets have the paper's numbers of images and classes, with three known exceptions."""
-    for name in DATASETS_COUNTED:
+    for name in COUNTED_DATASETS:
         if name != "dtd":
             manifest_of(name, tmp_path / "data" / name)
     assert main(["run", "table10", "--profile", "imagenet"]) == 1, "exit code 1, because one dataset is missing"

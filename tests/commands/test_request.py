@@ -13,7 +13,7 @@ from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.figure_yaml import figure_ids
-from harness.reporting.layouts.table_yaml import layout_ids
+from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.tracking.record import Record, Runs
 
 
@@ -37,7 +37,7 @@ def test_which_requests_select_everything(names: list[str]) -> None:
     """Check that `tables`, or no name at all, selects all tables and figures, so that the HTML page is written too."""
     request = parse_request(names)
     assert request.everything
-    assert sorted(request.tables) == sorted(layout_ids())
+    assert sorted(request.tables) == sorted(table_layout_ids())
     assert list(request.figures) == figure_ids()
 
 

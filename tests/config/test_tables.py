@@ -13,8 +13,8 @@ import pytest
 from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import UNTRAINED, declared_cells, expand
 from harness.config.members import Expansion
-from harness.reporting.layouts.table_layout import LabelValue, Layout, cells_of
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
@@ -129,8 +129,8 @@ def paper_scale() -> dict[str, Expansion]:
 
 
 @cache
-def _layout(table: str) -> Layout:
-    return read_layout(table, declared_cells(table))
+def _layout(table: str) -> TableLayout:
+    return read_table_layout(table, declared_cells(table))
 
 
 @cache
@@ -279,7 +279,7 @@ TITLED: dict[str, Said] = {
 def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expansion], table: str) -> None:
     """Check that the title above a group of table columns describes the runs in these columns."""
     layout = _layout(table)
-    titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_of(row).items()}
+    titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
     for member in paper_scale[table].members:
         assert isinstance(member.subject, Pretrain)
         assert TITLED[table](member.subject) == titles[member.cell], member.cell
@@ -303,7 +303,7 @@ def _labels(table: str, column: str) -> dict[str, LabelValue]:
     for row in _layout(table).rows:
         value = row.get(column)
         assert not isinstance(value, dict)
-        said |= dict.fromkeys(cells_of(row).values(), value)
+        said |= dict.fromkeys(cells_by_group(row).values(), value)
     return said
 
 

@@ -6,16 +6,16 @@ import pytest
 
 from harness.config.declarations import profile_names
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.table_layout import Layout, cells_of
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import Logistic
 from harness.specs.pretraining import Pretrain, RandomEncoder
 
 
-def _layout(table: str) -> Layout:
-    return read_layout(table, declared_cells(table))
+def _layout(table: str) -> TableLayout:
+    return read_table_layout(table, declared_cells(table))
 
 
 @pytest.mark.parametrize("profile", profile_names())
@@ -23,7 +23,7 @@ def _layout(table: str) -> Layout:
 def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> None:
     """Check that each cell uses the dataset of its column (or its stand-in), and prints the metric of this dataset."""
     layout = _layout(table)
-    groups = {cell: group for row in layout.rows for group, cell in cells_of(row).items()}
+    groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     transfers = [
         (member.cell, member.evaluation.data.dataset)
         for member in expand(table, profile).members
@@ -32,12 +32,12 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     assert len(transfers) == {"3": 60, "13": 33}[table]
     for cell, dataset in transfers:
         assert dataset == groups[cell] + "-stand-in" * (profile == "laptop")
-        assert layout.metrics_of(groups[cell]) == (f"transfer.{DATASETS[dataset].metric}",)
+        assert layout.group_metrics(groups[cell]) == (f"transfer.{DATASETS[dataset].metric}",)
 
 
 def test_the_rows_name_the_protocol_and_the_method() -> None:
     """Check that the rows of Table 3 name the protocol and the method of their runs."""
-    rows = {cell: row for row in _layout("3").rows for cell in cells_of(row).values()}
+    rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
     for member in expand("3", "imagenet").members:
         logistic, subject = isinstance(member.evaluation, Logistic), member.subject
         assert rows[member.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")

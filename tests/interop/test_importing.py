@@ -29,10 +29,10 @@ from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
-from harness.reporting.layouts.table_layout import Layout
+from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
-from harness.reporting.tables.footer import footer
+from harness.reporting.tables.collect import collect_results
+from harness.reporting.tables.footer import footer_lines
 from harness.scheduling.driver import check_imported
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.linear import Linear
@@ -173,7 +173,7 @@ def test_a_table_cell_names_an_import(
     )
     with pytest.raises(ConfigError, match=r"theirs.*imported encoder is not in .*harness import"):
         check_imported(plan, Runs(tmp_path / "another"))
-    layout = Layout(
+    layout = TableLayout(
         table="theirs",
         caption="",
         metrics=("linear_imagenet.top1",),
@@ -182,8 +182,8 @@ def test_a_table_cell_names_an_import(
         paper={},
         source="nobody",
     )
-    table = build_table(layout, expansion, collect(expansion, MemoryStore()))
-    assert "theirs is an imported encoder, not trained by this harness." in footer(table)
+    table = build_table(layout, expansion, collect_results(expansion, MemoryStore()))
+    assert "theirs is an imported encoder, not trained by this harness." in footer_lines(table)
 
 
 def test_an_imported_cell_cannot_change_settings(here: Site, tmp_path: Path) -> None:

@@ -13,10 +13,10 @@ import pytest
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.tracking.store import MemoryStore, Stored
@@ -85,8 +85,8 @@ def expanded(table: str, profile: str) -> Expansion:
 
 
 @cache
-def layout_of(table: str) -> Layout:
-    return read_layout(table, declared_cells(table) if table in table_ids() else ())
+def layout_of(table: str) -> TableLayout:
+    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
 
 
 def made_up(cell: str, metric: str, seed: int) -> float:
@@ -115,7 +115,7 @@ def example() -> Callable[..., Table]:
                 store.runs[of] = Stored(of, "r", told, "")
             elif told != "pending":
                 store.runs |= {key: Stored(key, "r", "done", "", results) for key in (of, to)}
-        return build_table(layout, expansion, collect(expansion, store))
+        return build_table(layout, expansion, collect_results(expansion, store))
 
     return build
 
@@ -126,6 +126,8 @@ def table() -> Callable[..., Table]:
 
     def build(profile: str = "imagenet", results: Mapping[str, tuple[str, ...]] = RESULTS, **chosen: object) -> Table:
         expansion = readable(expand("5b", profile, **chosen))  # type: ignore[arg-type]
-        return build_table(read_layout("5b", declared_cells("5b")), expansion, collect(expansion, filled(results)))
+        return build_table(
+            read_table_layout("5b", declared_cells("5b")), expansion, collect_results(expansion, filled(results))
+        )
 
     return build

@@ -22,12 +22,12 @@ from hypothesis import strategies as st
 
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
-from harness.reporting.explain import explanation
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.explain import explain_cell
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
 from harness.tracking.record import Record
@@ -68,8 +68,8 @@ TOLD = st.one_of(
 
 
 @cache
-def _layout() -> Layout:
-    return read_layout("5b", declared_cells("5b"))
+def _layout() -> TableLayout:
+    return read_table_layout("5b", declared_cells("5b"))
 
 
 @cache
@@ -146,7 +146,7 @@ def _check(number: CellNumber, expansion: Expansion, world: Mapping[str, Told | 
 
 
 def _table(expansion: Expansion, results: Results) -> Table:
-    return build_table(_layout(), expansion, collect(expansion, results))
+    return build_table(_layout(), expansion, collect_results(expansion, results))
 
 
 def _text(results: Mapping[str, float]) -> str:
@@ -160,7 +160,7 @@ def _check_all(expansion: Expansion, results: Results, world: Mapping[str, Told 
     for number in itertools.chain(table.numbers.values(), table.untrained.values()):
         _check(number, expansion, world)
     for cell in expansion.cells:
-        for seed in explanation(expansion, cell, results)["seeds"]:
+        for seed in explain_cell(expansion, cell, results)["seeds"]:
             for run in seed["runs"].values():
                 told = world.get(run["key"])
                 assert run.get("state") == (told.state if told else None)

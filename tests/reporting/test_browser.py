@@ -12,7 +12,7 @@ import pytest
 from PIL import Image
 
 from harness.reporting.page import Report, write_page
-from harness.reporting.tables.number_text import ours_text
+from harness.reporting.tables.number_text import format_our_number
 from tests.support.programs.chromium import Chromium, find_chromium
 from tests.support.sample_report import Held, sample_report, table_of
 
@@ -257,7 +257,7 @@ def test_the_page_without_javascript(page: Opened) -> None:
         assert page.browser.run("getComputedStyle(document.getElementById('filter')).display") == "none"
         text = page.browser.run("document.getElementById('table5b').innerText")
         for number in table_of(page.report, "5b").numbers.values():
-            assert ours_text(number) in text
+            assert format_our_number(number) in text
             assert number.status == "complete" or number.status in text
             assert number.verdict is None or number.verdict.text in text
         assert "harness explain" in page.browser.run("document.getElementById('tables').innerText")

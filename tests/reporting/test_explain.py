@@ -7,7 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from harness.config.expand import expand
-from harness.reporting.explain import explanation, lines
+from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.record import Record, Runs
 from harness.tracking.results import Live
 from harness.tracking.store import MemoryStore, Stored
@@ -37,7 +37,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
         )
         runs.write(record)
     sync(runs, store, runs.keys())
-    facts = explanation(expansion, "byol", Live(store, runs))
+    facts = explain_cell(expansion, "byol", Live(store, runs))
     assert json.loads(json.dumps(facts)) == json.loads(json.dumps(facts, default=str)), (
         "all values must have JSON types"
     )
@@ -53,7 +53,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
     assert unfinished["key"] == expansion.members[1].subject_key
     assert unfinished["mlflow_run"] is None
     assert "state" not in unfinished
-    text = "\n".join(lines(facts))
+    text = "\n".join(format_explanation(facts))
     for part in ("table5b:byol at profile laptop", done.subject_key, "linear_imagenet.top1: 90", "tau_base: 0.95"):
         assert part in text
     assert "seed 1: pending" in text
@@ -65,7 +65,7 @@ def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -
     (member,) = expansion.members
     told = {"linear_imagenet.top1": 42.0}
     store.runs[member.evaluation_key] = Stored(member.evaluation_key, "run", "done", "", told, {"odd": True})
-    (seed,) = explanation(expansion, "byol", Live(store, None))["seeds"]
+    (seed,) = explain_cell(expansion, "byol", Live(store, None))["seeds"]
     evaluation = seed["runs"]["evaluation"]
     assert (evaluation["state"], evaluation["results"], evaluation["flags"]) == ("done", told, {"odd": True})
     assert "commit" not in evaluation
@@ -77,9 +77,9 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     expansion, store = expand("9", "laptop", 1, "supervised_50x1"), MemoryStore()
     (member,) = expansion.members
     store.runs[member.subject_key] = Stored(member.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {})
-    facts = explanation(expansion, "supervised_50x1", Live(store, None))
+    facts = explain_cell(expansion, "supervised_50x1", Live(store, None))
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"
     assert list(seed["runs"]) == ["subject"]
     assert seed["runs"]["subject"]["results"] == {"pretrain.top1": 99.0}
-    assert "evaluation" not in "\n".join(lines(facts))
+    assert "evaluation" not in "\n".join(format_explanation(facts))

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from harness.reporting.claims.claim import Claim
-from harness.reporting.claims.comparisons import Above
+from harness.reporting.claims.comparisons import IsAbove
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.page import Drawing, Report, render_page, write_page
+from harness.reporting.page import FigureFile, Report, render_page, write_page
 from harness.reporting.provenance import server_address
 from harness.reporting.tables.csv import render_csv
-from harness.reporting.tables.number_text import paper_text
+from harness.reporting.tables.number_text import format_paper_number
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from tests.support.sample_report import Held, sample_report, table_of
@@ -97,7 +97,7 @@ def small() -> Report:
 
 
 def judgement(text: str, reason: str = "2 of 3 seeds") -> Judgement:
-    claim = Claim(id="one", text=text, source="Section 5", above=Above(cells=("5b:byol",), than="5b:simclr"))
+    claim = Claim(id="one", text=text, source="Section 5", above=IsAbove(cells=("5b:byol",), than="5b:simclr"))
     return Judgement(claim, "holds", {0: True, 1: False}, reason)
 
 
@@ -165,7 +165,7 @@ def test_the_paper_s_number_is_beside_ours(report: Report, page: Element) -> Non
                     cell = td.attributes["data-cell"].partition(":")[2]  # type: ignore[union-attr]
                     number = table.numbers[cell, td.attributes["data-metric"]]  # type: ignore[index]
                     beside = td if td.attributes["class"].split()[0] == "paper" else places[at + 1]  # type: ignore[union-attr]
-                    assert beside.text == paper_text(number)
+                    assert beside.text == format_paper_number(number)
 
 
 def test_tables_are_valid(page: Element) -> None:
@@ -300,7 +300,7 @@ def test_every_run_is_counted_once(small: Report) -> None:
     text = " ".join(read(small).one("header").text.split())
     states = [record.state for record in small.results.records.values()]  # type: ignore[attr-defined]
     done = states.count("done") + states.count("diverged")
-    assert states.count("running") == len(small.under_way) > 0
+    assert states.count("running") == len(small.run_progress) > 0
     assert f"{done} of 48, {states.count('running')} running, {states.count('failed')} failed" in text
     assert "25 % pretrain 5b:pred_online_beta1 seed 0" in text or "25 % pretrain 5b:simclr seed 0" in text
 
@@ -322,7 +322,7 @@ def test_claims_and_figures(small: Report, tmp_path: Path) -> None:
     """Check that the page shows the papers' claims with state, seeds and links to tables, and embeds the figures."""
     svg = tmp_path / "figure3a.svg"
     svg.write_text("<svg xmlns='http://www.w3.org/2000/svg'/>")
-    drawings = (Drawing(figure="3a", caption="Batch size", path=svg),)
+    drawings = (FigureFile(figure="3a", caption="Batch size", path=svg),)
     root = read(replace(small, figures=drawings, judgements=(judgement("A predictor matters."),)))
     claim = root.one("section", id="claims").one("li", **{"data-state": "holds"})
     assert "A predictor matters." in claim.text

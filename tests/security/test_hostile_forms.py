@@ -11,8 +11,8 @@ import yaml
 
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.reporting.tables.latex import tex
-from harness.reporting.tables.markdown import _plain
+from harness.reporting.tables.latex import escape_latex
+from harness.reporting.tables.markdown import _escape
 from tests.support import CHECKOUT
 
 HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")
@@ -33,11 +33,11 @@ def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: p
 
 def test_text_in_latex_tables_is_escaped() -> None:
     """Check that text in LaTeX tables cannot start a command, a comment or a group."""
-    written = tex("\\input{/etc/passwd} \\write18{x} $x$ %& #1 ^^5c ~_")
+    written = escape_latex("\\input{/etc/passwd} \\write18{x} $x$ %& #1 ^^5c ~_")
     rest = re.sub(r"\\text[a-z]+\{\}|\\[&%$#_{}]", "", written)
     assert not set(rest) & set("\\{}$&#%^_~"), rest
 
 
 def test_text_in_markdown_tables_adds_no_column() -> None:
     """Check that a vertical bar in a label does not add a column to a Markdown table."""
-    assert _plain("a|b || c") == "a\\|b \\|\\| c"
+    assert _escape("a|b || c") == "a\\|b \\|\\| c"

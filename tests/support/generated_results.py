@@ -9,12 +9,12 @@ from pathlib import Path
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
-from harness.reporting.figures.learning_curves import Curves
-from harness.reporting.layouts.figure_yaml import read_figure
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.figures.learning_curves import CurveReader
+from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
@@ -36,7 +36,7 @@ def rule(cell: str, metric: str, seed: int) -> float:
     return 50 + 10 * math.sin(sum(map(ord, cell + metric)) + 0.1 * seed)
 
 
-def near(layout: Layout) -> Callable[[str, str, int], float]:
+def near(layout: TableLayout) -> Callable[[str, str, int], float]:
     """Return a rule that gives slightly less than the paper's numbers, with a small difference between seeds."""
 
     def number(cell: str, metric: str, seed: int) -> float:
@@ -101,15 +101,15 @@ def _points(spec: Pretrain, cell: str, seed: int, told: str) -> Iterable[Point]:
         yield Point(1_700_000_000_000 + step, step, numbers)
 
 
-def _layout(table: str) -> Layout:
-    return read_layout(table, declared_cells(table) if table in table_ids() else ())
+def _layout(table: str) -> TableLayout:
+    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
 
 
 def figure_inputs(
     figures: Iterable[str], profile: str = "imagenet", state: State = done, like_paper: bool = False
-) -> tuple[dict[str, Table], Curves]:
+) -> tuple[dict[str, Table], CurveReader]:
     """Return the tables and curves that `write_figure` needs for these figures."""
-    names = dict.fromkeys(table for figure in figures for table in read_figure(figure)[0].tables())
+    names = dict.fromkeys(table for figure in figures for table in read_figure_layout(figure)[0].table_ids())
     expansions = {name: expand(name, profile) for name in names if name in table_ids()}
     tables = {}
     for name in names:
@@ -118,5 +118,5 @@ def figure_inputs(
             tables[name] = build_table(layout, None, {}, profile)
         else:
             results = Generated([expansion], state, near(layout) if like_paper else rule)
-            tables[name] = build_table(layout, expansion, collect(expansion, results))
-    return tables, Curves(Generated(expansions.values(), state), expansions.values())
+            tables[name] = build_table(layout, expansion, collect_results(expansion, results))
+    return tables, CurveReader(Generated(expansions.values(), state), expansions.values())

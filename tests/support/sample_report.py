@@ -11,11 +11,11 @@ from typing import Any
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Member
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import layout_ids, read_layout
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.page import Report
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import RandomEncoder
@@ -69,14 +69,14 @@ class Held:
 def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None, **changes: Any) -> Report:
     """Build a report of these tables, or of all tables that have a layout."""
     results, built, expansions = Held(), [], []
-    for name in tables or layout_ids():
+    for name in tables or table_layout_ids():
         if name not in table_ids():
-            built.append(build_table(read_layout(name, ()), None, {}, profile))
+            built.append(build_table(read_table_layout(name, ()), None, {}, profile))
             continue
-        layout, expansion = read_layout(name, declared_cells(name)), expand(name, profile)
+        layout, expansion = read_table_layout(name, declared_cells(name)), expand(name, profile)
         for member in expansion.members:
             _hold(results, member, layout, expansion.cells.index(member.cell))
-        built.append(build_table(layout, expansion, collect(expansion, results)))
+        built.append(build_table(layout, expansion, collect_results(expansion, results)))
         expansions.append(expansion)
     running = [key for key, record in results.records.items() if record.state == "running"]
     told: dict[str, Any] = {
@@ -84,7 +84,7 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
         "tables": tuple(built),
         "expansions": tuple(expansions),
         "results": results,
-        "under_way": {key: 0.25 + place / (2 * len(running)) for place, key in enumerate(running)},
+        "run_progress": {key: 0.25 + place / (2 * len(running)) for place, key in enumerate(running)},
     }
     return Report(**told | changes)
 
@@ -93,7 +93,7 @@ def table_of(report: Report, name: str) -> Table:
     return next(table for table in report.tables if table.layout.table == name)
 
 
-def _hold(results: Held, member: Member, layout: Layout, place: int) -> None:
+def _hold(results: Held, member: Member, layout: TableLayout, place: int) -> None:
     """Store the records of a cell's pretraining and evaluation.
 
     Only finished pretrainings and untrained encoders have an evaluation. If several cells share a pretraining, its

@@ -6,19 +6,19 @@ from dataclasses import dataclass, fields, replace
 from typing import Any
 
 from harness.reporting.claims.comparisons import (
-    FORMS,
-    Above,
-    Below,
-    Collapsed,
-    Falling,
-    Form,
-    NotCollapsed,
-    Within,
-    cells_of,
+    COMPARISON_FIELDS,
+    Comparison,
+    IsAbove,
+    IsBelow,
+    IsCollapsed,
+    IsFalling,
+    IsNotCollapsed,
+    IsWithin,
+    cells_in_term,
     comparison_terms,
 )
 
-EACH = "{each}"
+EACH_PLACEHOLDER = "{each}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,50 +42,57 @@ class Claim:
     each: tuple[str, ...] = ()
     at_least: int | None = None
     known_failure: str | None = None
-    above: Above | None = None
-    below: Below | None = None
-    within: Within | None = None
-    falling: Falling | None = None
-    collapsed: Collapsed | None = None
-    not_collapsed: NotCollapsed | None = None
+    above: IsAbove | None = None
+    below: IsBelow | None = None
+    within: IsWithin | None = None
+    falling: IsFalling | None = None
+    collapsed: IsCollapsed | None = None
+    not_collapsed: IsNotCollapsed | None = None
 
     @property
-    def forms(self) -> dict[str, Form]:
-        return {name: form for name in FORMS if (form := getattr(self, name)) is not None}
+    def comparisons(self) -> dict[str, Comparison]:
+        return {name: form for name in COMPARISON_FIELDS if (form := getattr(self, name)) is not None}
 
     @property
-    def form(self) -> Form:
-        return next(iter(self.forms.values()))
+    def comparison(self) -> Comparison:
+        return next(iter(self.comparisons.values()))
 
     @property
-    def instances(self) -> list[tuple[Form, str]]:
+    def instances(self) -> list[tuple[Comparison, str]]:
         """Return the claim's comparison and metric once for each text that replaces `{each}` in them.
 
         If `each` is empty, return the comparison and the metric once.
         """
-        told = [(field.name, getattr(self.form, field.name)) for field in fields(self.form)]
+        arguments = [(field.name, getattr(self.comparison, field.name)) for field in fields(self.comparison)]
         return [
-            (replace(self.form, **{name: _put(one, value) for name, value in told}), self.metric.replace(EACH, one))
-            for one in self.each or ("",)
+            (
+                replace(self.comparison, **{name: _fill_placeholder(text, value) for name, value in arguments}),
+                self.metric.replace(EACH_PLACEHOLDER, text),
+            )
+            for text in self.each or ("",)
         ]
 
     @property
     def cells(self) -> list[tuple[str, str]]:
         """Return every cell to which the claim refers, together with its metric, in the order of the claim."""
-        instances = [(comparison_terms(form), metric) for form, metric in self.instances]
-        return list(dict.fromkeys((cell, metric) for terms, metric in instances for t in terms for cell in cells_of(t)))
+        instances = [(comparison_terms(comparison), metric) for comparison, metric in self.instances]
+        return list(
+            dict.fromkeys(
+                (cell, metric) for terms, metric in instances for term in terms for cell in cells_in_term(term)
+            )
+        )
 
     @property
-    def absolute(self) -> bool:
+    def needs_paper_scale(self) -> bool:
         """Return whether the claim gives a value, such as 2 points, that applies only to the paper's data and scale."""
-        form = self.form
-        if isinstance(form, Within):
+        comparison = self.comparison
+        if isinstance(comparison, IsWithin):
             return True
-        return isinstance(form, Above) and (isinstance(form.than, float) or form.by != 0)
+        return isinstance(comparison, IsAbove) and (isinstance(comparison.than, float) or comparison.by != 0)
 
 
-def _put(one: str, value: Any) -> Any:
-    """Replace `{each}` by the value of `one`, in a single text or in all texts of a tuple."""
+def _fill_placeholder(text: str, value: Any) -> Any:
+    """Replace `{each}` by the value of `text`, in a single text or in all texts of a tuple."""
     if isinstance(value, tuple):
-        return tuple(_put(one, item) for item in value)
-    return value.replace(EACH, one) if isinstance(value, str) else value
+        return tuple(_fill_placeholder(text, item) for item in value)
+    return value.replace(EACH_PLACEHOLDER, text) if isinstance(value, str) else value

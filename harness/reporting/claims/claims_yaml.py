@@ -9,11 +9,11 @@ from fnmatch import fnmatchcase
 from harness.config.declarations import project_root, read_as
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.from_dict import unknown
-from harness.reporting.claims.claim import EACH, Claim
-from harness.reporting.claims.comparisons import FORMS, Falling, comparison_terms
+from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim
+from harness.reporting.claims.comparisons import COMPARISON_FIELDS, IsFalling, comparison_terms
 from harness.specs.metrics import METRICS
 
-CELL = re.compile(r"[^\s:]+:\S+")
+CELL_PATTERN = re.compile(r"[^\s:]+:\S+")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,9 +31,9 @@ def read_claims() -> tuple[Claim, ...]:
         if claim.id in ids:
             raise document.error(f"{where}.id", f"'{claim.id}' is used by two claims")
         ids.add(claim.id)
-        if len(claim.forms) != 1:
-            raise document.error(where, f"give exactly one of {', '.join(FORMS)}")
-        _check_form(claim, document, f"{where}.{next(iter(claim.forms))}")
+        if len(claim.comparisons) != 1:
+            raise document.error(where, f"give exactly one of {', '.join(COMPARISON_FIELDS)}")
+        _check_comparison(claim, document, f"{where}.{next(iter(claim.comparisons))}")
         if claim.at_least is not None and not 0 < claim.at_least <= len(claim.each):
             raise document.error(f"{where}.at_least", f"must be between 1 and {len(claim.each)}, the length of each")
         for _, metric in claim.instances:
@@ -46,14 +46,14 @@ def _document() -> Document:
     return read_yaml(project_root() / "tables" / "claims.yaml")
 
 
-def _check_form(claim: Claim, document: Document, where: str) -> None:
-    if len(claim.form.cells) < (2 if isinstance(claim.form, Falling) else 1):
+def _check_comparison(claim: Claim, document: Document, where: str) -> None:
+    if len(claim.comparison.cells) < (2 if isinstance(claim.comparison, IsFalling) else 1):
         raise document.error(where, "names too few cells")
-    told = (claim.metric, *(str(term) for term in comparison_terms(claim.form)))
-    if any(EACH in term for term in told) != bool(claim.each):
-        raise document.error(where, f"needs both a list `each` and {EACH} in its terms, or neither")
+    terms = (claim.metric, *(str(term) for term in comparison_terms(claim.comparison)))
+    if any(EACH_PLACEHOLDER in term for term in terms) != bool(claim.each):
+        raise document.error(where, f"needs both a list `each` and {EACH_PLACEHOLDER} in its terms, or neither")
     for cell, _ in claim.cells:
-        if not CELL.fullmatch(cell):
+        if not CELL_PATTERN.fullmatch(cell):
             raise document.error(
                 where, f"'{cell}' is not a cell; write table:cell, such as 5b:byol, or the difference of two cells"
             )

@@ -7,14 +7,14 @@ from dataclasses import dataclass, fields
 from fractions import Fraction
 from itertools import pairwise
 
-from harness.reporting.claims.evidence import Evidence, exact
+from harness.reporting.claims.evidence import Evidence, to_fraction
 
 # what a claim compares: a number, a cell (`5b:byol`), or the difference of two cells (`5b:byol - 5b:simclr`)
 Term = float | str
-MINUS = " - "
+DIFFERENCE_SEPARATOR = " - "
 
 
-class Reading:
+class TermReader:
     """Returns the numbers to which a claim refers, for one metric, and either for one seed or as means over seeds."""
 
     def __init__(self, cells: Mapping[tuple[str, str], Evidence], metric: str, seed: int | None) -> None:
@@ -22,8 +22,8 @@ class Reading:
 
     def number(self, term: Term) -> Fraction:
         if isinstance(term, float):
-            return exact(term)
-        first, *rest = (self._cells[cell, self._metric].at(self._seed) for cell in cells_of(term))
+            return to_fraction(term)
+        first, *rest = (self._cells[cell, self._metric].value_for_seed(self._seed) for cell in cells_in_term(term))
         return first - sum(rest)
 
     def collapsed(self, cell: str, below: Term) -> bool:
@@ -33,12 +33,12 @@ class Reading:
         return evidence.collapsed > 0
 
 
-def cells_of(term: Term) -> list[str]:
-    return [] if isinstance(term, float) else term.split(MINUS)
+def cells_in_term(term: Term) -> list[str]:
+    return [] if isinstance(term, float) else term.split(DIFFERENCE_SEPARATOR)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Above:
+class IsAbove:
     """The claim that each of `cells` is higher than `than` by more than `by` points.
 
     If `by` is -1, for example, the claim also holds for results that are less than 1 point below `than`.
@@ -48,44 +48,44 @@ class Above:
     than: Term
     by: float = 0.0
 
-    def holds(self, reading: Reading) -> bool:
-        return all(reading.number(cell) > reading.number(self.than) + exact(self.by) for cell in self.cells)
+    def holds(self, results: TermReader) -> bool:
+        return all(results.number(cell) > results.number(self.than) + to_fraction(self.by) for cell in self.cells)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Below(Above):
+class IsBelow(IsAbove):
     """The claim that each of `cells` is lower than `than` by more than `by` points."""
 
-    def holds(self, reading: Reading) -> bool:
-        return all(reading.number(cell) < reading.number(self.than) - exact(self.by) for cell in self.cells)
+    def holds(self, results: TermReader) -> bool:
+        return all(results.number(cell) < results.number(self.than) - to_fraction(self.by) for cell in self.cells)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Within:
+class IsWithin:
     """The claim that each of `cells` differs from `of` by at most `points`."""
 
     cells: tuple[str, ...]
     of: Term
     points: float
 
-    def holds(self, reading: Reading) -> bool:
-        away = (abs(reading.number(cell) - reading.number(self.of)) for cell in self.cells)
-        return all(distance <= exact(self.points) for distance in away)
+    def holds(self, results: TermReader) -> bool:
+        away = (abs(results.number(cell) - results.number(self.of)) for cell in self.cells)
+        return all(distance <= to_fraction(self.points) for distance in away)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Falling:
+class IsFalling:
     """The claim that each of `cells` has a lower result than the cell before it."""
 
     cells: tuple[str, ...]
 
-    def holds(self, reading: Reading) -> bool:
-        numbers = [reading.number(cell) for cell in self.cells]
+    def holds(self, results: TermReader) -> bool:
+        numbers = [results.number(cell) for cell in self.cells]
         return all(a > b for a, b in pairwise(numbers))
 
 
 @dataclass(frozen=True, kw_only=True)
-class Collapsed:
+class IsCollapsed:
     """The claim that each of `cells` collapsed.
 
     If it is not known whether a cell collapsed, a result lower than `below` counts as a collapse.
@@ -94,22 +94,22 @@ class Collapsed:
     cells: tuple[str, ...]
     below: Term
 
-    def holds(self, reading: Reading) -> bool:
-        return all(reading.collapsed(cell, self.below) for cell in self.cells)
+    def holds(self, results: TermReader) -> bool:
+        return all(results.collapsed(cell, self.below) for cell in self.cells)
 
 
 @dataclass(frozen=True, kw_only=True)
-class NotCollapsed(Collapsed):
-    """The claim that none of `cells` collapsed, with the same definition of a collapse as in `Collapsed`."""
+class IsNotCollapsed(IsCollapsed):
+    """The claim that none of `cells` collapsed, with the same definition of a collapse as in `IsCollapsed`."""
 
-    def holds(self, reading: Reading) -> bool:
-        return not any(reading.collapsed(cell, self.below) for cell in self.cells)
-
-
-Form = Above | Below | Within | Falling | Collapsed | NotCollapsed
-FORMS = ("above", "below", "within", "falling", "collapsed", "not_collapsed")
+    def holds(self, results: TermReader) -> bool:
+        return not any(results.collapsed(cell, self.below) for cell in self.cells)
 
 
-def comparison_terms(form: Form) -> list[Term]:
-    values = (getattr(form, field.name) for field in fields(form))
+Comparison = IsAbove | IsBelow | IsWithin | IsFalling | IsCollapsed | IsNotCollapsed
+COMPARISON_FIELDS = ("above", "below", "within", "falling", "collapsed", "not_collapsed")
+
+
+def comparison_terms(comparison: Comparison) -> list[Term]:
+    values = (getattr(comparison, field.name) for field in fields(comparison))
     return [term for value in values for term in (value if isinstance(value, tuple) else (value,))]

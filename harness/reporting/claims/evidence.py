@@ -9,7 +9,7 @@ from statistics import mean
 
 from harness.reporting.tables.table import Table
 
-Key = tuple[str, str, str]  # identifies a result by the id of its table, its cell and its metric
+EvidenceKey = tuple[str, str, str]  # identifies a result by the id of its table, its cell and its metric
 
 
 @dataclass(frozen=True)
@@ -40,32 +40,34 @@ class Evidence:
 
     @property
     def mean(self) -> Fraction:
-        return mean(map(exact, self.values.values()))
+        return mean(map(to_fraction, self.values.values()))
 
-    def at(self, seed: int | None) -> Fraction:
+    def value_for_seed(self, seed: int | None) -> Fraction:
         """Return the result for a seed; if `seed` is None, return the mean over all seeds.
 
         If the paper quotes the number from other work, the same number is returned for every seed.
         """
-        return self.mean if seed is None or self.quoted else exact(self.values[seed])
+        return self.mean if seed is None or self.quoted else to_fraction(self.values[seed])
 
 
-def exact(number: float) -> Fraction:
+def to_fraction(number: float) -> Fraction:
     """Return a number as an exact decimal fraction, so that differences of printed numbers can be compared exactly."""
     return Fraction(str(number))
 
 
-def evidence_of(tables: Iterable[Table]) -> dict[Key, Evidence]:
+def collect_evidence(tables: Iterable[Table]) -> dict[EvidenceKey, Evidence]:
     """Collect the results that claims need from the tables: our numbers, and numbers that the paper quotes."""
-    found = {}
+    evidence = {}
     for table in tables:
         for (cell, metric), number in table.numbers.items():
             key = (table.layout.table, cell, metric)
             if number.status == "quoted":
                 values = {} if number.paper is None else {0: number.paper.mean}
-                found[key] = Evidence(values, number.status)
+                evidence[key] = Evidence(values, number.status)
             else:
                 at_paper_scale = number.at_paper_scale and not number.stand_in
                 runs, condition = (metric, *number.run_keys), (metric, *number.condition)
-                found[key] = Evidence(number.values, number.status, number.collapsed, at_paper_scale, runs, condition)
-    return found
+                evidence[key] = Evidence(
+                    number.values, number.status, number.collapsed, at_paper_scale, runs, condition
+                )
+    return evidence

@@ -10,11 +10,20 @@ from itertools import pairwise
 from typing import Literal
 
 from harness.reporting.claims.claim import Claim
-from harness.reporting.claims.comparisons import Above, Collapsed, Falling, Form, Reading, Term, Within, cells_of
-from harness.reporting.claims.evidence import Evidence, Key, evidence_of
+from harness.reporting.claims.comparisons import (
+    Comparison,
+    IsAbove,
+    IsCollapsed,
+    IsFalling,
+    IsWithin,
+    Term,
+    TermReader,
+    cells_in_term,
+)
+from harness.reporting.claims.evidence import Evidence, EvidenceKey, collect_evidence
 from harness.reporting.tables.table import Table
 
-FINISHED = ("complete", "diverged", "quoted")  # the result of a diverged run is the score of random guessing
+FINAL_STATUSES = ("complete", "diverged", "quoted")  # the result of a diverged run is the score of random guessing
 
 
 @dataclass(frozen=True)
@@ -27,28 +36,30 @@ class Judgement:
     reason: str
 
 
-def judged_alone(claims: Iterable[Claim], table: Table) -> tuple[int, int, int]:
+def count_table_judgements(claims: Iterable[Claim], table: Table) -> tuple[int, int, int]:
     """Return how many of the claims that refer only to this table hold, how many fail, and how many are undecided."""
-    evidence = evidence_of([table])
-    own = [one for one in claims if {cell.partition(":")[0] for cell, _ in one.cells} == {table.layout.table}]
-    states = Counter(judge(one, evidence).state for one in own)
+    evidence = collect_evidence([table])
+    table_claims = [
+        claim for claim in claims if {cell.partition(":")[0] for cell, _ in claim.cells} == {table.layout.table}
+    ]
+    states = Counter(judge_claim(claim, evidence).state for claim in table_claims)
     return states["holds"], states["fails"], states["undecided"]
 
 
-def judge(claim: Claim, evidence: Mapping[Key, Evidence]) -> Judgement:
+def judge_claim(claim: Claim, evidence: Mapping[EvidenceKey, Evidence]) -> Judgement:
     """Judge a claim on the mean results, and on each seed for which all cells of the claim have a result.
 
     The claim holds if it is true for the means and for every seed, and fails if it is false for the means and for every
     seed. If the means and the seeds disagree, the claim is undecided.
     """
-    cells = {key: _find(evidence, *key) for key in claim.cells}
-    if reason := _undecidable(claim, cells) or _indistinct(claim, cells):
+    cells = {key: _find_evidence(evidence, *key) for key in claim.cells}
+    if reason := _undecidable_reason(claim, cells) or _equal_cells_reason(claim, cells):
         return Judgement(claim, "undecided", {}, reason)
-    ours = [set(one.values) for one in cells.values() if not one.quoted]
-    seeds = {seed: _outcome(claim, cells, seed) for seed in sorted(set.intersection(*ours) if ours else {0})}
+    ours = [set(cell_evidence.values) for cell_evidence in cells.values() if not cell_evidence.quoted]
+    seeds = {seed: _holds(claim, cells, seed) for seed in sorted(set.intersection(*ours) if ours else {0})}
     if not seeds:
         return Judgement(claim, "undecided", {}, "its cells have no seed in common")
-    means, held = _outcome(claim, cells, None), sum(seeds.values())
+    means, held = _holds(claim, cells, None), sum(seeds.values())
     count = f"{held} of {len(seeds)} seeds" if ours else "quoted numbers only"
     if means and held == len(seeds):
         return Judgement(claim, "holds", seeds, count)
@@ -59,70 +70,74 @@ def judge(claim: Claim, evidence: Mapping[Key, Evidence]) -> Judgement:
     return Judgement(claim, "undecided", seeds, f"{words[0]} for the means, but {words[1]} seeds {against}")
 
 
-def _outcome(claim: Claim, cells: Mapping[tuple[str, str], Evidence], seed: int | None) -> bool:
-    held = [form.holds(Reading(cells, metric, seed)) for form, metric in claim.instances]
+def _holds(claim: Claim, cells: Mapping[tuple[str, str], Evidence], seed: int | None) -> bool:
+    held = [comparison.holds(TermReader(cells, metric, seed)) for comparison, metric in claim.instances]
     return sum(held) >= (claim.at_least or len(held))
 
 
-def _find(evidence: Mapping[Key, Evidence], told: str, metric: str) -> Evidence:
+def _find_evidence(evidence: Mapping[EvidenceKey, Evidence], address: str, metric: str) -> Evidence:
     """Return a cell's results for the metric that matches the pattern `metric`.
 
     If the pattern matches no metric or several metrics, the results count as missing.
     """
-    table, _, cell = told.partition(":")
-    found = [one for key, one in evidence.items() if key[:2] == (table, cell) and fnmatchcase(key[2], metric)]
-    return found[0] if len(found) == 1 else Evidence({}, "pending")
+    table, _, cell = address.partition(":")
+    matches = [
+        cell_evidence
+        for key, cell_evidence in evidence.items()
+        if key[:2] == (table, cell) and fnmatchcase(key[2], metric)
+    ]
+    return matches[0] if len(matches) == 1 else Evidence({}, "pending")
 
 
-def _undecidable(claim: Claim, cells: Mapping[tuple[str, str], Evidence]) -> str | None:
+def _undecidable_reason(claim: Claim, cells: Mapping[tuple[str, str], Evidence]) -> str | None:
     """Return the reason why a claim cannot be judged yet, or cannot be judged with the data and scale of our runs.
 
     Return None if the claim can be judged.
     """
-    for (cell, _), one in cells.items():
-        if one.status not in FINISHED:
-            return f"{cell} is {one.status}"
-        if not one.values:
+    for (cell, _), evidence in cells.items():
+        if evidence.status not in FINAL_STATUSES:
+            return f"{cell} is {evidence.status}"
+        if not evidence.values:
             return f"{cell} has no number"
-        if isinstance(claim.form, Collapsed) and 0 < (one.collapsed or 0) < len(one.values):
-            return f"{cell} collapsed in {one.collapsed} of {len(one.values)} seeds"
-    if all(one.at_paper_scale for one in cells.values()):
+        if isinstance(claim.comparison, IsCollapsed) and 0 < (evidence.collapsed or 0) < len(evidence.values):
+            return f"{cell} collapsed in {evidence.collapsed} of {len(evidence.values)} seeds"
+    if all(evidence.at_paper_scale for evidence in cells.values()):
         return None
-    if claim.absolute:
+    if claim.needs_paper_scale:
         return "the claim contains a number of points, which applies only to the paper's data and scale"
-    quoted = next((cell for (cell, _), one in cells.items() if one.quoted), None)
+    quoted = next((cell for (cell, _), evidence in cells.items() if evidence.quoted), None)
     return f"{quoted} is quoted, comparable only at the paper's data and scale" if quoted else None
 
 
-def _indistinct(claim: Claim, cells: Mapping[tuple[str, str], Evidence]) -> str | None:
+def _equal_cells_reason(claim: Claim, cells: Mapping[tuple[str, str], Evidence]) -> str | None:
     """Return a message if a claim compares two cells that are equal except for settings without effect, else None."""
-    for form, metric in claim.instances:
-        for one, other in _compared(form):
-            first, second = cells[one, metric], cells[other, metric]
+    for comparison, metric in claim.instances:
+        for cell, other_cell in _compared_pairs(comparison):
+            first, second = cells[cell, metric], cells[other_cell, metric]
             same_run = first.runs and first.runs == second.runs
             if same_run or (first.condition and first.condition == second.condition):
                 what = "run" if same_run else "condition"
-                return f"cannot be tested here: {one} and {other} are the same {what} at this profile"
+                return f"cannot be tested here: {cell} and {other_cell} are the same {what} at this profile"
     return None
 
 
-def _compared(form: Form) -> Iterator[tuple[str, str]]:
+def _compared_pairs(comparison: Comparison) -> Iterator[tuple[str, str]]:
     """Yield the pairs of cells that a claim compares.
 
     Two cells are a pair if the claim compares one with the other, or contains the difference of the two.
     """
-    match form:
-        case Falling():
-            pairs: Iterable[tuple[Term, Term]] = pairwise(form.cells)
-        case Above():
-            pairs = ((cell, form.than) for cell in form.cells)
-        case Within():
-            pairs = ((cell, form.of) for cell in form.cells)
-        case Collapsed():
+    match comparison:
+        case IsFalling():
+            pairs: Iterable[tuple[Term, Term]] = pairwise(comparison.cells)
+        case IsAbove():
+            pairs = ((cell, comparison.than) for cell in comparison.cells)
+        case IsWithin():
+            pairs = ((cell, comparison.of) for cell in comparison.cells)
+        case IsCollapsed():
             return  # a claim about collapse does not compare cells with each other
     for pair in pairs:
-        match [cells_of(term) for term in pair]:
-            case [[one], [other]]:
-                yield one, other
+        match [cells_in_term(term) for term in pair]:
+            case [[first], [second]]:
+                yield first, second
             case differences:
                 yield from ((side[0], side[1]) for side in differences if len(side) > 1)

@@ -12,78 +12,89 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE, PALETTE, saved
+from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, render_images
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
-COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", "collapsed")
-SQUARE, ROW = 3.6, 0.14  # the least height of the figure, and the height of a table in the ranking, in inches
-KEY = -1.25  # where the ranking shows the marker of each table, to the left of the lowest possible correlation
+CSV_COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", "collapsed")
+MIN_HEIGHT_IN, ROW_HEIGHT_IN = (
+    3.6,
+    0.14,
+)  # the least height of the figure, and the height of a table in the ranking, in inches
+TABLE_MARKER_X = (
+    -1.25
+)  # where the ranking shows the marker of each table, to the left of the lowest possible correlation
 
 
-def agreement_files(tables: Iterable[Table]) -> dict[str, bytes]:
+def render_agreement_figure(tables: Iterable[Table]) -> dict[str, bytes]:
     """Return the figure as SVG, PNG and CSV, by the endings of the file names; empty if there are no results yet."""
-    shown = ranked(tables)
+    shown = rank_tables(tables)
     if not shown:
         return {}
-    return {**saved(partial(_draw, shown), "agreement"), "csv": _rows(shown).encode()}
+    return {**render_images(partial(_draw, shown), "agreement"), "csv": _render_csv(shown).encode()}
 
 
-def ranked(tables: Iterable[Table]) -> list[Table]:
+def rank_tables(tables: Iterable[Table]) -> list[Table]:
     """Return the tables that have numbers to compare, those whose order is most similar to the paper's first.
 
     The order is compared by Kendall's tau-b for the first metric of a table. Tables without tau-b follow. The tables on
     which the profile was tuned are ranked apart, after all others.
     """
     return sorted(
-        filter(compared, tables),
-        key=lambda one: (one.used_for_tuning, -one.agreements[0].kendall.value if one.agreements else 2),
+        filter(comparable_numbers, tables),
+        key=lambda table: (table.used_for_tuning, -table.agreements[0].kendall.value if table.agreements else 2),
     )
 
 
-def compared(table: Table) -> list[tuple[CellNumber, float, PaperNumber]]:
+def comparable_numbers(table: Table) -> list[tuple[CellNumber, float, PaperNumber]]:
     """Return the numbers in percent for which both we and the paper have a value, with these two values."""
-    numbers = (one for one in table.numbers.values() if METRICS[one.metric].unit == "percent")
-    return [(one, one.ours, one.paper) for one in numbers if one.ours is not None and one.paper is not None]
+    numbers = (number for number in table.numbers.values() if METRICS[number.metric].unit == "percent")
+    return [
+        (number, number.ours, number.paper)
+        for number in numbers
+        if number.ours is not None and number.paper is not None
+    ]
 
 
-def _rows(tables: Sequence[Table]) -> str:
+def _render_csv(tables: Sequence[Table]) -> str:
     """Return the points of the figure as CSV; `collapsed` is the number of seeds that collapsed."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(COLUMNS)
+    writer.writerow(CSV_COLUMNS)
     for table in tables:
-        for one, ours, paper in compared(table):
-            values = (ours, one.half_range, paper.mean, paper.half_range)
+        for number, ours, paper in comparable_numbers(table):
+            values = (ours, number.half_range, paper.mean, paper.half_range)
             numbers = ["" if value is None else f"{value:.12g}" for value in values]
-            writer.writerow([table.layout.table, one.cell, one.metric, *numbers, one.collapsed])
+            writer.writerow([table.layout.table, number.cell, number.metric, *numbers, number.collapsed])
     return out.getvalue()
 
 
 def _draw(tables: Sequence[Table]) -> Figure:
-    figure = Figure(figsize=(PAGE, max(SQUARE, 0.8 + ROW * len(tables))), dpi=DPI, layout="constrained")
+    figure = Figure(
+        figsize=(PAGE_WIDTH_IN, max(MIN_HEIGHT_IN, 0.8 + ROW_HEIGHT_IN * len(tables))), dpi=DPI, layout="constrained"
+    )
     FigureCanvasAgg(figure)
     points, ranking = figure.subplots(1, 2, width_ratios=(3, 2))
-    looks: list[dict[str, Any]] = [
+    styles: list[dict[str, Any]] = [
         {"color": PALETTE[place % len(PALETTE)], "marker": MARKERS[place // len(PALETTE)]}
         for place in range(len(tables))
     ]
-    _points(points, tables, looks)
-    _ranking(ranking, tables, looks)
+    _draw_points(points, tables, styles)
+    _draw_ranking(ranking, tables, styles)
     return figure
 
 
-def _points(axes: Axes, tables: Sequence[Table], looks: Sequence[dict[str, Any]]) -> None:
+def _draw_points(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str, Any]]) -> None:
     """Draw a point for each number, with lines for the half-ranges; points with collapsed seeds are hollow."""
     axes.plot([0, 100], [0, 100], color=GREY, linewidth=0.6, linestyle=":")
-    for table, look in zip(tables, looks, strict=True):
+    for table, style in zip(tables, styles, strict=True):
         for collapsed in (False, True):  # a call for each point would take seconds
             points = [
-                (paper.mean, ours, one.half_range or 0.0, paper.half_range or 0.0)
-                for one, ours, paper in compared(table)
-                if bool(one.collapsed) == collapsed
+                (paper.mean, ours, number.half_range or 0.0, paper.half_range or 0.0)
+                for number, ours, paper in comparable_numbers(table)
+                if bool(number.collapsed) == collapsed
             ]
             if not points:
                 continue
@@ -97,30 +108,34 @@ def _points(axes: Axes, tables: Sequence[Table], looks: Sequence[dict[str, Any]]
                 elinewidth=0.6,
                 markersize=4,
                 markeredgewidth=0.8,
-                markerfacecolor="white" if collapsed else look["color"],
-                **look,
+                markerfacecolor="white" if collapsed else style["color"],
+                **style,
             )
     axes.set(xlim=(-2, 102), ylim=(-2, 102), aspect="equal", anchor="N", xlabel="Paper (%)", ylabel="Ours (%)")
     axes.set_title("All numbers (hollow: collapsed; dotted: equal)", loc="left")
     axes.grid(True)
 
 
-def _ranking(axes: Axes, tables: Sequence[Table], looks: Sequence[dict[str, Any]]) -> None:
+def _draw_ranking(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str, Any]]) -> None:
     """Draw tau-b and its interval for each table, from top to bottom, with the number of claims at the right."""
-    for place, (table, look) in enumerate(zip(tables, looks, strict=True)):
-        axes.plot(KEY, place, markersize=4, **look)
-        for one in table.agreements[:1]:
-            axes.plot(one.kendall.value, place, "o", markersize=3, color=look["color"])
-            if one.kendall.low is not None and one.kendall.high is not None:
-                axes.hlines(place, one.kendall.low, one.kendall.high, color=look["color"], linewidth=0.8)
+    for place, (table, style) in enumerate(zip(tables, styles, strict=True)):
+        axes.plot(TABLE_MARKER_X, place, markersize=4, **style)
+        for agreement in table.agreements[:1]:
+            axes.plot(agreement.kendall.value, place, "o", markersize=3, color=style["color"])
+            if agreement.kendall.low is not None and agreement.kendall.high is not None:
+                axes.hlines(place, agreement.kendall.low, agreement.kendall.high, color=style["color"], linewidth=0.8)
     places = range(len(tables))
-    axes.set(xlim=(KEY - 0.15, 1.05), ylim=(len(tables) - 0.5, -0.5), xlabel="Kendall's tau-b (90 % interval)")
+    axes.set(
+        xlim=(TABLE_MARKER_X - 0.15, 1.05), ylim=(len(tables) - 0.5, -0.5), xlabel="Kendall's tau-b (90 % interval)"
+    )
     axes.set_xticks([-1, 0, 1])
     axes.set_yticks(places, [table.layout.title + " (tuned)" * table.used_for_tuning for table in tables])
     if 0 < (others := sum(not table.used_for_tuning for table in tables)) < len(tables):
         axes.axhline(others - 0.5, color=GREY, linewidth=0.6)
     claims = axes.secondary_yaxis("right")
-    claims.set_yticks(places, [" / ".join(map(str, table.claims)) if any(table.claims) else "" for table in tables])
+    claims.set_yticks(
+        places, [" / ".join(map(str, table.claim_counts)) if any(table.claim_counts) else "" for table in tables]
+    )
     claims.set_ylabel("Claims that hold / fail / are undecided")
     axes.tick_params(axis="y", length=0)
     claims.tick_params(axis="y", length=0)

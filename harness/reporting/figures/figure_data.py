@@ -5,13 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from harness.reporting.layouts.figure_layout import Dot, Figure, Look, Panel
-
-Of = Literal["ours", "paper"]
+from harness.reporting.layouts.figure_layout import FigureLayout, PanelLayout, PointLayout, SeriesStyle
+from harness.reporting.tables.table import Side
 
 
 @dataclass(frozen=True, kw_only=True)
-class Mark:
+class DataPoint:
     """One value plotted in a figure.
 
     Attributes:
@@ -30,7 +29,7 @@ class Mark:
     metric: str = ""
     status: str = ""
     run_keys: tuple[str, ...] = ()
-    dot: Dot | None = None
+    layout: PointLayout | None = None
 
 
 @dataclass(frozen=True)
@@ -41,30 +40,30 @@ class Trace:
     """
 
     series: str
-    of: Of
+    side: Side
     form: Literal["points", "curve", "beyond"]
-    look: Look
-    marks: tuple[Mark, ...]
+    style: SeriesStyle
+    points: tuple[DataPoint, ...]
 
     @property
-    def drawn(self) -> bool:
-        return any(mark.y is not None for mark in self.marks)
+    def has_values(self) -> bool:
+        return any(point.y is not None for point in self.points)
 
 
 @dataclass(frozen=True)
-class Shown:
+class PanelData:
     """A panel of a figure with its numbers. `letter` is the panel's label if the figure has several panels."""
 
     letter: str
-    panel: Panel
+    layout: PanelLayout
     traces: tuple[Trace, ...]
 
 
 @dataclass(frozen=True)
-class Picture:
+class FigureData:
     """Everything that a figure shows."""
 
-    figure: Figure
+    layout: FigureLayout
     subtitle: str
-    panels: tuple[Shown, ...]
+    panels: tuple[PanelData, ...]
     footnotes: tuple[str, ...]

@@ -14,11 +14,11 @@ from harness.tracking.metric_log import Point
 from harness.tracking.record import FINISHED
 from harness.tracking.results import Results
 
-Line = tuple[tuple[float, float], ...]  # pairs of epoch and value, sorted by epoch
+SeedCurve = tuple[tuple[float, float], ...]  # pairs of epoch and value, sorted by epoch
 
 
 @dataclass(frozen=True)
-class Spread:
+class EpochSummary:
     """The mean, minimum and maximum of a metric over all seeds at one epoch."""
 
     epoch: float
@@ -28,7 +28,7 @@ class Spread:
 
 
 @dataclass(frozen=True)
-class Curve:
+class LearningCurve:
     """The learning curves of a cell for one metric, with a curve for each seed.
 
     Attributes:
@@ -37,7 +37,7 @@ class Curve:
 
     """
 
-    lines: Mapping[int, Line]
+    lines: Mapping[int, SeedCurve]
     states: Mapping[int, str]
     run_keys: Mapping[int, str]
 
@@ -45,7 +45,7 @@ class Curve:
     def finished(self) -> bool:
         return bool(self.states) and all(state in FINISHED for state in self.states.values())
 
-    def spread(self) -> list[Spread]:
+    def epoch_summaries(self) -> list[EpochSummary]:
         """Return the mean and range at all epochs for which every seed has a value.
 
         The curve of the mean would jump if a seed were missing at some epochs.
@@ -55,16 +55,19 @@ class Curve:
         lines = [dict(line) for line in self.lines.values()]
         common = sorted(set.intersection(*(set(line) for line in lines)))
         seeds = [[line[epoch] for line in lines] for epoch in common]
-        return [Spread(epoch, fmean(at), min(at), max(at)) for epoch, at in zip(common, seeds, strict=True)]
+        return [
+            EpochSummary(epoch, fmean(values), min(values), max(values))
+            for epoch, values in zip(common, seeds, strict=True)
+        ]
 
-    def beyond(self) -> dict[int, Line]:
+    def seeds_ahead(self) -> dict[int, SeedCurve]:
         """Return, for each seed that is ahead of others, the values since the last epoch that all seeds reached."""
-        last = max((one.epoch for one in self.spread()), default=-math.inf)
+        last = max((spread.epoch for spread in self.epoch_summaries()), default=-math.inf)
         rest = {seed: tuple(point for point in line if point[0] >= last) for seed, line in self.lines.items()}
         return {seed: line for seed, line in rest.items() if line[-1][0] > last}
 
 
-class Curves:
+class CurveReader:
     """Provides the learning curves for the cells of tables at one profile.
 
     The metrics of each run are read only once.
@@ -75,18 +78,18 @@ class Curves:
         self._expansions = {expansion.table: expansion for expansion in expansions}
         self._read: dict[str, list[Point]] = {}
 
-    def curve(self, table: str, cell: str, metric: str) -> Curve:
+    def curve(self, table: str, cell: str, metric: str) -> LearningCurve:
         """Return the learning curve of a cell for a metric such as `pretrain.loss`.
 
         The curve is empty if the cell has no pretraining.
         """
-        wanted = self._pretrainings(table, cell)
-        stored = self._results.find([key for _, key in wanted.values()])
-        lines = {seed: self._line(key, spec, metric) for seed, (spec, key) in wanted.items() if key in stored}
-        return Curve(
+        pretrainings = self._pretrainings(table, cell)
+        stored = self._results.find([key for _, key in pretrainings.values()])
+        lines = {seed: self._line(key, spec, metric) for seed, (spec, key) in pretrainings.items() if key in stored}
+        return LearningCurve(
             lines={seed: line for seed, line in lines.items() if line},
-            states={seed: stored[key].state if key in stored else "pending" for seed, (_, key) in wanted.items()},
-            run_keys={seed: key for seed, (_, key) in wanted.items()},
+            states={seed: stored[key].state if key in stored else "pending" for seed, (_, key) in pretrainings.items()},
+            run_keys={seed: key for seed, (_, key) in pretrainings.items()},
         )
 
     def epochs(self, table: str, cell: str) -> int | None:
@@ -103,7 +106,7 @@ class Curves:
             if member.cell == cell and member.pretraining
         }
 
-    def _line(self, key: str, spec: Pretrain, metric: str) -> Line:
+    def _line(self, key: str, spec: Pretrain, metric: str) -> SeedCurve:
         """Return the values of a metric by epoch; values that are not finite are left out.
 
         Update number k belongs to epoch k * update_batch / images.

@@ -24,97 +24,109 @@ from matplotlib.textpath import text_to_path
 from matplotlib.ticker import FixedLocator, NullLocator
 from numpy.typing import NDArray
 
-from harness.reporting.figures.figure_data import Mark, Picture, Shown, Trace
-from harness.reporting.figures.style import COLUMN, DPI, GREY, MARKERS, PAGE, PALETTE, PANEL, STYLE, saved
-from harness.reporting.layouts.figure_layout import COLOURS, Axis
+from harness.reporting.figures.figure_data import DataPoint, FigureData, PanelData, Trace
+from harness.reporting.figures.style import (
+    COLUMN_WIDTH_IN,
+    DPI,
+    GREY,
+    MARKERS,
+    MATPLOTLIB_STYLE,
+    PAGE_WIDTH_IN,
+    PALETTE,
+    PANEL_HEIGHT_IN,
+    render_images,
+)
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, AxisLayout
 
 DASHES: Any = (0, (3, 1.5))
-EDGE, GAP = 0.06, 0.05  # the width of the outer margin, and of the gap between the parts of a figure, in inches
-TITLE, NOTE = 8.0, 6.5  # font sizes of titles and notes in points
+MARGIN_IN, GAP_IN = 0.06, 0.05  # the width of the outer margin, and of the gap between the parts of a figure, in inches
+TITLE_FONT_PT, NOTE_FONT_PT = 8.0, 6.5  # font sizes of titles and notes in points
 
 
-def files(picture: Picture) -> dict[str, bytes]:
+def render_paper_figure(data: FigureData) -> dict[str, bytes]:
     """Return a figure of the papers as SVG and PNG; the keys are the endings of the file names."""
-    return saved(partial(draw, picture), f"figure{picture.figure.figure}")
+    return render_images(partial(draw_paper_figure, data), f"figure{data.layout.figure}")
 
 
-def draw(picture: Picture) -> Figure:
+def draw_paper_figure(data: FigureData) -> Figure:
     """Draw the title, panels, legend and notes from top to bottom.
 
     The figure is as high as its texts and panels require.
     """
-    columns = picture.figure.columns
-    width = COLUMN if columns == 1 else PAGE
-    rows = math.ceil(len(picture.panels) / columns)
+    columns = data.layout.columns
+    width = COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN
+    rows = math.ceil(len(data.panels) / columns)
     figure = Figure(figsize=(width, 1.0), dpi=DPI)
     FigureCanvasAgg(figure)
     head = [
-        *_wrapped(f"Figure {picture.figure.figure}. {picture.figure.caption}", TITLE, width, weight="bold"),
-        *_wrapped(picture.subtitle, NOTE, width),
+        *_wrap_text(f"Figure {data.layout.figure}. {data.layout.caption}", TITLE_FONT_PT, width, weight="bold"),
+        *_wrap_text(data.subtitle, NOTE_FONT_PT, width),
     ]
-    notes = [line for note in picture.footnotes for line in _wrapped(note, NOTE, width)]
-    legend = _legend(figure, picture, width)
-    key = legend.get_window_extent().height / figure.dpi if legend else 0.0
-    top, bottom = EDGE + _height(head) + GAP, EDGE + _height(notes) + GAP + key + GAP
-    height = top + rows * PANEL + bottom
+    notes = [line for note in data.footnotes for line in _wrap_text(note, NOTE_FONT_PT, width)]
+    legend = _add_legend(figure, data, width)
+    legend_height = legend.get_window_extent().height / figure.dpi if legend else 0.0
+    top, bottom = MARGIN_IN + _height(head) + GAP_IN, MARGIN_IN + _height(notes) + GAP_IN + legend_height + GAP_IN
+    height = top + rows * PANEL_HEIGHT_IN + bottom
     figure.set_size_inches(width, height)
-    _write(figure, head, height - EDGE)
-    _write(figure, notes, EDGE + _height(notes))
+    _draw_text(figure, head, height - MARGIN_IN)
+    _draw_text(figure, notes, MARGIN_IN + _height(notes))
     if legend is not None:
         legend.set_loc("lower left")
-        legend.set_bbox_to_anchor((EDGE / width, (EDGE + _height(notes) + GAP) / height))
-    area = (EDGE / width, bottom / height, 1 - 2 * EDGE / width, rows * PANEL / height)
+        legend.set_bbox_to_anchor((MARGIN_IN / width, (MARGIN_IN + _height(notes) + GAP_IN) / height))
+    area = (MARGIN_IN / width, bottom / height, 1 - 2 * MARGIN_IN / width, rows * PANEL_HEIGHT_IN / height)
     layout = ConstrainedLayoutEngine(rect=area, w_pad=0.02, h_pad=0.03, wspace=0.04, hspace=0.03)
     figure.set_layout_engine(layout)
     axes = figure.subplots(rows, columns, squeeze=False)
-    for spare in axes.flat[len(picture.panels) :]:
+    for spare in axes.flat[len(data.panels) :]:
         spare.remove()
-    for one, shown in zip(axes.flat, picture.panels, strict=False):
-        _panel(one, shown)
+    for panel_axes, panel in zip(axes.flat, data.panels, strict=False):
+        _draw_panel(panel_axes, panel)
     layout.execute(figure)
     figure.set_layout_engine(None)  # with any engine, even "none", saving would draw the figure twice
     # Round the positions of the panels, because varying last digits would change the ids in the SVG file.
-    for one in figure.axes:
-        one.set_position(tuple(round(edge, 9) for edge in one.get_position().bounds))
+    for panel_axes in figure.axes:
+        panel_axes.set_position(tuple(round(edge, 9) for edge in panel_axes.get_position().bounds))
     return figure
 
 
-def _panel(axes: Axes, shown: Shown) -> None:
-    panel, traces = shown.panel, [trace for trace in shown.traces if trace.drawn]
-    title = f"{shown.letter} {panel.title}".strip()
+def _draw_panel(axes: Axes, data: PanelData) -> None:
+    panel, traces = data.layout, [trace for trace in data.traces if trace.has_values]
+    title = f"{data.letter} {panel.title}".strip()
     if title:
         axes.set_title(title, loc="left")
-    marks = [mark for trace in traces for mark in trace.marks if mark.y is not None]
-    _axis(axes, "x", panel.x, [mark.x for mark in marks])
-    _axis(axes, "y", panel.y, [y for mark in marks for y in (mark.y, mark.low, mark.high) if y is not None])
+    points = [point for trace in traces for point in trace.points if point.y is not None]
+    _set_up_axis(axes, "x", panel.x, [point.x for point in points])
+    _set_up_axis(axes, "y", panel.y, [y for point in points for y in (point.y, point.low, point.high) if y is not None])
     axes.grid(True)
     for trace in traces:
-        (_points if trace.form == "points" else _curve)(axes, trace)
-    _labels(axes, traces)
+        (_draw_points if trace.form == "points" else _draw_curve)(axes, trace)
+    _draw_labels(axes, traces)
     if not traces:
         axes.text(0.5, 0.5, "no numbers yet", transform=axes.transAxes, ha="center", va="center", color=GREY)
 
 
-def _points(axes: Axes, trace: Trace) -> None:
+def _draw_points(axes: Axes, trace: Trace) -> None:
     """Draw markers, ranges, and a line through the points; missing points interrupt the line."""
-    ours, colour = trace.of == "ours", PALETTE[trace.look.colour]
+    ours, colour = trace.side == "ours", PALETTE[trace.style.colour]
     style: dict[str, Any] = {"color": colour, "zorder": 4 if ours else 3}
-    joined = [mark for mark in trace.marks if mark.dot is None or not mark.dot.apart]
-    if len(joined) > 1:
-        axes.plot(_numbers(joined, "x"), _numbers(joined, "y"), linestyle="-" if ours else DASHES, **style)
-    x, y, low, high = (_numbers(trace.marks, name) for name in ("x", "y", "low", "high"))
+    connected = [point for point in trace.points if point.layout is None or not point.layout.apart]
+    if len(connected) > 1:
+        axes.plot(
+            _coordinates(connected, "x"), _coordinates(connected, "y"), linestyle="-" if ours else DASHES, **style
+        )
+    x, y, low, high = (_coordinates(trace.points, name) for name in ("x", "y", "low", "high"))
     if np.isfinite(low).any():
         axes.vlines(x, low, high, linewidth=0.8 if ours else 0.5, **style)
     # The paper's markers are larger and hollow, so that they can be seen behind ours if the values are equal.
     style |= {"markersize": 4 if ours else 6, "markerfacecolor": colour if ours else "white"}
-    label = f"{trace.series}, {trace.of}"
-    axes.plot(x, y, MARKERS[trace.look.marker], markeredgewidth=0.8, clip_on=False, label=label, **style)
+    label = f"{trace.series}, {trace.side}"
+    axes.plot(x, y, MARKERS[trace.style.marker], markeredgewidth=0.8, clip_on=False, label=label, **style)
 
 
-def _curve(axes: Axes, trace: Trace) -> None:
+def _draw_curve(axes: Axes, trace: Trace) -> None:
     """Draw the mean of all seeds with a band for their range, or a thin line for a seed that is ahead of the others."""
-    colour, look = PALETTE[trace.look.colour], trace.look
-    x, y, low, high = (_numbers(trace.marks, name) for name in ("x", "y", "low", "high"))
+    colour, style = PALETTE[trace.style.colour], trace.style
+    x, y, low, high = (_coordinates(trace.points, name) for name in ("x", "y", "low", "high"))
     if trace.form == "beyond":
         axes.plot(x, y, color=colour, linewidth=0.6)
         return
@@ -122,18 +134,24 @@ def _curve(axes: Axes, trace: Trace) -> None:
         axes.fill_between(x, low, high, color=colour, alpha=0.2, linewidth=0)
     every = max(1, len(x) // 6)
     # markers of different series have different positions, so that no marker hides another
-    places = (look.marker * every // COLOURS % every, every)
+    places = (style.marker * every // MAX_COLOURS % every, every)
     axes.plot(
-        x, y, color=colour, marker=MARKERS[look.marker], markersize=3.5, markevery=places, label=f"{trace.series}, ours"
+        x,
+        y,
+        color=colour,
+        marker=MARKERS[style.marker],
+        markersize=3.5,
+        markevery=places,
+        label=f"{trace.series}, ours",
     )
 
 
-def _numbers(marks: Sequence[Mark], name: Literal["x", "y", "low", "high"]) -> NDArray[np.float64]:
+def _coordinates(points: Sequence[DataPoint], name: Literal["x", "y", "low", "high"]) -> NDArray[np.float64]:
     """Return one coordinate of every point, with NaN for points that do not have this coordinate."""
-    return np.array([getattr(mark, name) for mark in marks], dtype=float)
+    return np.array([getattr(point, name) for point in points], dtype=float)
 
 
-def _axis(axes: Axes, name: str, axis: Axis, numbers: Iterable[float]) -> None:
+def _set_up_axis(axes: Axes, name: str, axis: AxisLayout, numbers: Iterable[float]) -> None:
     """Set up an axis with the same range as in the paper; the range becomes larger if numbers lie outside."""
     axes.set(**{f"{name}label": axis.title})
     if axis.scale != "linear":
@@ -150,22 +168,22 @@ def _axis(axes: Axes, name: str, axis: Axis, numbers: Iterable[float]) -> None:
         along.set_minor_locator(NullLocator())
 
 
-def _limits(axis: Axis, numbers: list[float]) -> tuple[float, float] | None:
+def _limits(axis: AxisLayout, numbers: list[float]) -> tuple[float, float] | None:
     """Return a range that contains the paper's range and every number, and has the same direction as in the paper."""
-    into, back = (math.log10, lambda v: 10**v) if axis.scale != "linear" else (float, float)
-    known = [into(number) for number in numbers if axis.scale == "linear" or number > 0]
-    paper = [into(end) for end in axis.range or ()]
+    to_scale, from_scale = (math.log10, lambda v: 10**v) if axis.scale != "linear" else (float, float)
+    known = [to_scale(number) for number in numbers if axis.scale == "linear" or number > 0]
+    paper = [to_scale(end) for end in axis.range or ()]
     if not known and not paper:
         return None
     low, high = min(known + paper), max(known + paper)
     margin = 0.05 * (high - low) or 0.5
     first = low if paper and low == min(paper) else low - margin
     last = high if paper and high == max(paper) else high + margin
-    ends = (back(first), back(last))
+    ends = (from_scale(first), from_scale(last))
     return ends if axis.range is None or axis.range[0] <= axis.range[1] else ends[::-1]
 
 
-_SIDES: dict[str, tuple[float, float, str, str]] = {
+_LABEL_PLACEMENTS: dict[str, tuple[float, float, str, str]] = {
     "right": (5, 0, "left", "center"),
     "left": (-5, 0, "right", "center"),
     "above": (0, 5, "center", "bottom"),
@@ -173,22 +191,22 @@ _SIDES: dict[str, tuple[float, float, str, str]] = {
 }
 
 
-def _labels(axes: Axes, traces: Iterable[Trace]) -> None:
+def _draw_labels(axes: Axes, traces: Iterable[Trace]) -> None:
     """Write labels beside the paper's points; where the paper has no point, write them beside ours."""
-    named: dict[tuple[str, str], Mark] = {}
+    named: dict[tuple[str, str], DataPoint] = {}
     for trace in traces:
-        for mark in trace.marks:
-            if mark.dot is not None and mark.dot.label and mark.y is not None:
-                at = (trace.series, mark.dot.label)
-                if trace.of == "paper" or at not in named:
-                    named[at] = mark
-    for mark in named.values():
-        assert mark.dot is not None
-        assert mark.y is not None
-        dx, dy, horizontal, vertical = _SIDES[mark.dot.side]
+        for point in trace.points:
+            if point.layout is not None and point.layout.label and point.y is not None:
+                at = (trace.series, point.layout.label)
+                if trace.side == "paper" or at not in named:
+                    named[at] = point
+    for point in named.values():
+        assert point.layout is not None
+        assert point.y is not None
+        dx, dy, horizontal, vertical = _LABEL_PLACEMENTS[point.layout.side]
         axes.annotate(
-            mark.dot.label,
-            (mark.x, mark.y),
+            point.layout.label,
+            (point.x, point.y),
             (dx, dy),
             textcoords="offset points",
             ha=horizontal,
@@ -200,9 +218,9 @@ def _labels(axes: Axes, traces: Iterable[Trace]) -> None:
         )
 
 
-def _legend(figure: Figure, picture: Picture, width: float) -> Legend | None:
+def _add_legend(figure: Figure, data: FigureData, width: float) -> Legend | None:
     """Add a legend for all series, and for the line styles of our results and the paper's, in few rows."""
-    handles = list(_handles(picture))
+    handles = list(_legend_handles(data))
     for columns in range(len(handles), 0, -1):
         legend = figure.legend(
             handles=handles,
@@ -215,24 +233,24 @@ def _legend(figure: Figure, picture: Picture, width: float) -> Legend | None:
             labelspacing=0.3,
         )
         legend.set_in_layout(False)
-        if columns == 1 or legend.get_window_extent().width / figure.dpi <= width - 2 * EDGE:
+        if columns == 1 or legend.get_window_extent().width / figure.dpi <= width - 2 * MARGIN_IN:
             return legend
         legend.remove()
     return None
 
 
-def _handles(picture: Picture) -> Iterator[Line2D]:
-    drawn = [trace for shown in picture.panels for trace in shown.traces if trace.drawn]
-    looks = {trace.series: trace.look for trace in drawn}
-    ours = {trace.series for trace in drawn if trace.of == "ours"}
-    for series, look in sorted(looks.items(), key=lambda item: item[1].marker):
-        yield _key(series, PALETTE[look.colour], MARKERS[look.marker], solid=series in ours)
-    for of in ("ours", "paper"):
-        if any(trace.of == of for trace in drawn):
-            yield _key(of, GREY, "o", solid=of == "ours")
+def _legend_handles(data: FigureData) -> Iterator[Line2D]:
+    drawn = [trace for panel in data.panels for trace in panel.traces if trace.has_values]
+    styles = {trace.series: trace.style for trace in drawn}
+    ours = {trace.series for trace in drawn if trace.side == "ours"}
+    for series, style in sorted(styles.items(), key=lambda item: item[1].marker):
+        yield _legend_handle(series, PALETTE[style.colour], MARKERS[style.marker], solid=series in ours)
+    for side in ("ours", "paper"):
+        if any(trace.side == side for trace in drawn):
+            yield _legend_handle(side, GREY, "o", solid=side == "ours")
 
 
-def _key(label: str, colour: str, marker: str, solid: bool) -> Line2D:
+def _legend_handle(label: str, colour: str, marker: str, solid: bool) -> Line2D:
     line: Any = "-" if solid else DASHES
     face, size = (colour, 4) if solid else ("white", 6)
     return Line2D(
@@ -240,15 +258,15 @@ def _key(label: str, colour: str, marker: str, solid: bool) -> Line2D:
     )
 
 
-def _wrapped(text: str, size: float, width: float, weight: str = "normal") -> list[tuple[str, float, str]]:
+def _wrap_text(text: str, size: float, width: float, weight: str = "normal") -> list[tuple[str, float, str]]:
     """Break a text into lines that fit the width; return each line with its font size and weight."""
-    font = FontProperties(family=STYLE["font.family"], size=size, weight=weight)
+    font = FontProperties(family=MATPLOTLIB_STYLE["font.family"], size=size, weight=weight)
     lines = [""]
     for word in text.split():
         longer = f"{lines[-1]} {word}".strip()
         points, _, _ = text_to_path.get_text_width_height_descent(longer, font, False)
         # leave 2 % of the width free, because the drawn text can be slightly wider than calculated here
-        if lines[-1] and points / 72 > 0.98 * (width - 2 * EDGE):
+        if lines[-1] and points / 72 > 0.98 * (width - 2 * MARGIN_IN):
             lines.append(word)
         else:
             lines[-1] = longer
@@ -260,9 +278,9 @@ def _height(lines: list[tuple[str, float, str]]) -> float:
     return sum(1.25 * size / 72 for _, size, _ in lines)
 
 
-def _write(figure: Figure, lines: list[tuple[str, float, str]], top: float) -> None:
+def _draw_text(figure: Figure, lines: list[tuple[str, float, str]], top: float) -> None:
     width, height = figure.get_size_inches()
     for line, size, weight in lines:
         top -= 1.25 * size / 72
-        place = (EDGE / width, (top + 0.3 * size / 72) / height)
+        place = (MARGIN_IN / width, (top + 0.3 * size / 72) / height)
         figure.text(*place, line, size=size, weight=weight, va="baseline", color="black" if weight == "bold" else GREY)

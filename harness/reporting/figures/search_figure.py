@@ -11,57 +11,59 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.reporting.figures.style import DPI, PAGE, PALETTE, PANEL, WIDE, saved
-from harness.reporting.layouts.sweep_layout import TRIAL, SweepLayout
+from harness.reporting.figures.style import DPI, LOG_AXIS_RATIO, PAGE_WIDTH_IN, PALETTE, PANEL_HEIGHT_IN, render_images
+from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
 from harness.reporting.layouts.table_layout import Row
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
-PALE = "0.8"  # the grey of trainings that were stopped
+STOPPED_GREY = "0.8"  # the grey of trainings that were stopped
 
 
-def search_files(table: Table, layout: SweepLayout) -> dict[str, bytes]:
+def render_search_figure(table: Table, layout: SweepLayout) -> dict[str, bytes]:
     """Return the figure of a search as SVG and PNG, by the endings of the file names; nothing without any result."""
-    scores = {cell: number.ours for (cell, metric), number in table.numbers.items() if metric == layout.held_out}
-    rows = sorted(layout.rows, key=lambda row: int(str(row[TRIAL])))
-    found = [(row, scores.get(str(row["cell"]))) for row in rows]
+    scores = {cell: number.ours for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
+    rows = sorted(layout.rows, key=lambda row: int(str(row[TRIAL_COLUMN])))
+    scored_rows = [(row, scores.get(str(row["cell"]))) for row in rows]
     return (
-        saved(partial(_draw_search, layout, found), layout.name) if any(score is not None for _, score in found) else {}
+        render_images(partial(_draw_search, layout, scored_rows), layout.name)
+        if any(score is not None for _, score in scored_rows)
+        else {}
     )
 
 
-def _draw_search(layout: SweepLayout, found: list[tuple[Row, float | None]]) -> Figure:
-    figure = Figure(figsize=(PAGE, PANEL), dpi=DPI, layout="constrained")
+def _draw_search(layout: SweepLayout, scored_rows: list[tuple[Row, float | None]]) -> Figure:
+    figure = Figure(figsize=(PAGE_WIDTH_IN, PANEL_HEIGHT_IN), dpi=DPI, layout="constrained")
     FigureCanvasAgg(figure)
     left, right = figure.subplots(1, 2, width_ratios=(1, 2))
-    _best_so_far(left, found)
-    left.set(xlabel="Trial", ylabel=METRICS[layout.held_out].title)
-    _parallel_coordinates(right, layout, found)
+    _draw_best_so_far(left, scored_rows)
+    left.set(xlabel="Trial", ylabel=METRICS[layout.held_out_metric].title)
+    _draw_parallel_coordinates(right, layout, scored_rows)
     return figure
 
 
-def _best_so_far(axes: Axes, found: list[tuple[Row, float | None]]) -> None:
+def _draw_best_so_far(axes: Axes, scored_rows: list[tuple[Row, float | None]]) -> None:
     """Draw a point for each combination with a score, and a line for the best score up to each trial."""
-    points = [(int(str(row[TRIAL])), score) for row, score in found if score is not None]
+    points = [(int(str(row[TRIAL_COLUMN])), score) for row, score in scored_rows if score is not None]
     trials, scores = [trial for trial, _ in points], [score for _, score in points]
-    axes.step([*trials, len(found)], [*accumulate(scores, max), max(scores)], where="post", color=PALETTE[0])
+    axes.step([*trials, len(scored_rows)], [*accumulate(scores, max), max(scores)], where="post", color=PALETTE[0])
     axes.plot(trials, scores, "o", color=PALETTE[0], markersize=3)
     axes.grid(True)
 
 
-def _parallel_coordinates(axes: Axes, layout: SweepLayout, found: list[tuple[Row, float | None]]) -> None:
+def _draw_parallel_coordinates(axes: Axes, layout: SweepLayout, scored_rows: list[tuple[Row, float | None]]) -> None:
     """Draw a line for each combination, which crosses an axis for each setting at the setting's value.
 
     The darker a line, the better the score. Trainings without a score, which were stopped, are grey.
     """
-    heights = {axis: _heights([row[axis] for row, _ in found]) for axis in layout.axes}
-    scores = [score for _, score in found if score is not None]
+    heights = {axis: _heights([row[axis] for row, _ in scored_rows]) for axis in layout.axes}
+    scores = [score for _, score in scored_rows if score is not None]
     low, high = min(scores), max(scores)
-    order = sorted(range(len(found)), key=lambda number: found[number][1] or -math.inf)
+    order = sorted(range(len(scored_rows)), key=lambda number: scored_rows[number][1] or -math.inf)
     for number in order:
-        score = found[number][1]
+        score = scored_rows[number][1]
         share = 1.0 if high == low or score is None else (score - low) / (high - low)
-        colour = PALE if score is None else colormaps["Blues"](0.35 + 0.65 * share)
+        colour = STOPPED_GREY if score is None else colormaps["Blues"](0.35 + 0.65 * share)
         ys = [places[number] for places, _ in heights.values()]
         # a single setting has only one axis, so a short line marks each value
         xs, ys = (range(len(ys)), ys) if len(ys) > 1 else ([-0.1, 0.1], ys * 2)
@@ -83,7 +85,7 @@ def _heights(values: list[object]) -> tuple[list[float], list[tuple[float, str]]
         names = sorted({str(value) for value in values})
         places = {name: number / max(1, len(names) - 1) for number, name in enumerate(names)}
         return [places[str(value)] for value in values], [(height, name) for name, height in places.items()]
-    wide = min(numbers) > 0 and max(numbers) >= WIDE * min(numbers)
+    wide = min(numbers) > 0 and max(numbers) >= LOG_AXIS_RATIO * min(numbers)
     scaled = [math.log(number) if wide else number for number in numbers]
     low, span = min(scaled), (max(scaled) - min(scaled)) or 1.0
-    return [(one - low) / span for one in scaled], [(0.0, f"{min(numbers):g}"), (1.0, f"{max(numbers):g}")]
+    return [(position - low) / span for position in scaled], [(0.0, f"{min(numbers):g}"), (1.0, f"{max(numbers):g}")]

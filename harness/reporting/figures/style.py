@@ -18,11 +18,11 @@ from matplotlib.figure import Figure
 PALETTE = ("#004488", "#BB5566", "#DDAA33", "#000000")
 MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
 GREY = "0.35"
-COLUMN, PAGE = 3.35, 6.9  # the width of a text column and of a whole page, in inches
-PANEL = 2.2  # the height of a panel in inches
+COLUMN_WIDTH_IN, PAGE_WIDTH_IN = 3.35, 6.9  # the width of a text column and of a whole page, in inches
+PANEL_HEIGHT_IN = 2.2  # the height of a panel in inches
 DPI = 300
 
-STYLE: dict[str, Any] = {
+MATPLOTLIB_STYLE: dict[str, Any] = {
     "font.family": "DejaVu Sans",  # matplotlib contains this font, so it is always available
     "font.size": 7.5,
     "axes.labelsize": 7.5,
@@ -46,21 +46,23 @@ STYLE: dict[str, Any] = {
 
 
 # Do not write dates and versions into the files, so that equal figures always give identical files.
-METADATA = {"svg": dict.fromkeys(("Creator", "Date", "Format", "Type")), "png": {"Software": None}}
+IMAGE_METADATA = {"svg": dict.fromkeys(("Creator", "Date", "Format", "Type")), "png": {"Software": None}}
 
 
-def saved(draw: Callable[[], Figure], name: str) -> dict[str, bytes]:
+def render_images(draw: Callable[[], Figure], name: str) -> dict[str, bytes]:
     """Draw a figure in the style of this project, and return it as SVG and PNG, by the endings of the file names."""
-    made = {}
+    contents = {}
     # `svg.hashsalt` makes the ids inside the SVG file reproducible. Matplotlib does not allow this setting in a style.
     salt: dict[Any, Any] = {"svg.hashsalt": name}
-    with matplotlib.style.context(["default", STYLE]), matplotlib.rc_context(salt):
-        drawn = draw()
-        for form, metadata in METADATA.items():
+    with matplotlib.style.context(["default", MATPLOTLIB_STYLE]), matplotlib.rc_context(salt):
+        figure = draw()
+        for suffix, metadata in IMAGE_METADATA.items():
             out = io.BytesIO()
-            drawn.savefig(out, format=form, metadata=metadata)
-            made[form] = out.getvalue()
-    return made
+            figure.savefig(out, format=suffix, metadata=metadata)
+            contents[suffix] = out.getvalue()
+    return contents
 
 
-WIDE = 20  # if the largest value of a setting is at least this many times the smallest one, its axis is logarithmic
+LOG_AXIS_RATIO = (
+    20  # if the largest value of a setting is at least this many times the smallest one, its axis is logarithmic
+)

@@ -8,41 +8,41 @@ from pathlib import Path
 from harness.config.yaml_document import Document
 from harness.core.file_io import write_whole
 from harness.core.from_dict import unknown
-from harness.reporting.figures.build import picture
-from harness.reporting.figures.csv import long_form
-from harness.reporting.figures.learning_curves import Curves
-from harness.reporting.layouts.figure_layout import Figure
-from harness.reporting.layouts.figure_yaml import read_figure
-from harness.reporting.layouts.table_layout import cells_of
+from harness.reporting.figures.build import build_figure
+from harness.reporting.figures.csv import render_figure_csv
+from harness.reporting.figures.learning_curves import CurveReader
+from harness.reporting.layouts.figure_layout import FigureLayout
+from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.table import Table
 
 
-def write_figure(figure: str, tables: Mapping[str, Table], curves: Curves, folder: Path) -> list[Path]:
+def write_figure(figure: str, tables: Mapping[str, Table], curves: CurveReader, folder: Path) -> list[Path]:
     """Write the files figure<ID>.svg, .png and .csv atomically to `folder`, and return their paths.
 
     `tables` must contain all tables to which the figure refers. If one of the files cannot be created, no file is
     written. If we have no numbers for the figure, it is not drawn, and its files from earlier reports are deleted.
     """
-    from harness.reporting.figures.paper_figure import files  # noqa: PLC0415  # matplotlib is slow to import
+    from harness.reporting.figures.paper_figure import render_paper_figure  # noqa: PLC0415  # matplotlib is slow to import
 
-    described, document = read_figure(figure)
-    _check(described, document, tables)
-    shown = picture(described, tables, curves)
-    if not any(trace.of == "ours" and trace.drawn for panel in shown.panels for trace in panel.traces):
+    layout, document = read_figure_layout(figure)
+    _check_references(layout, document, tables)
+    figure_data = build_figure(layout, tables, curves)
+    if not any(trace.side == "ours" and trace.has_values for panel in figure_data.panels for trace in panel.traces):
         for suffix in ("svg", "png", "csv"):
             (folder / f"figure{figure}.{suffix}").unlink(missing_ok=True)
         return []
-    forms = {**files(shown), "csv": long_form(shown).encode()}
-    written = {folder / f"figure{figure}.{suffix}": content for suffix, content in forms.items()}
+    contents = {**render_paper_figure(figure_data), "csv": render_figure_csv(figure_data).encode()}
+    written = {folder / f"figure{figure}.{suffix}": content for suffix, content in contents.items()}
     for path, content in written.items():
         write_whole(path, content)
     return list(written)
 
 
-def _check(figure: Figure, document: Document, tables: Mapping[str, Table]) -> None:
-    for reference in figure.references():
+def _check_references(figure: FigureLayout, document: Document, tables: Mapping[str, Table]) -> None:
+    for reference in figure.cell_references():
         if reference.table not in tables:
             raise document.error(reference.key, unknown(reference.table, tables, "table"))
-        cells = [cell for row in tables[reference.table].layout.rows for cell in cells_of(row).values()]
+        cells = [cell for row in tables[reference.table].layout.rows for cell in cells_by_group(row).values()]
         if reference.cell not in cells:
             raise document.error(reference.key, unknown(reference.cell, cells, f"cell of table {reference.table}"))

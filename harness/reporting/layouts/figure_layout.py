@@ -8,7 +8,7 @@ from typing import Literal
 
 
 @dataclass(frozen=True, kw_only=True)
-class Axis:
+class AxisLayout:
     """An axis of a panel.
 
     Attributes:
@@ -26,7 +26,7 @@ class Axis:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Dot:
+class PointLayout:
     """A point of a figure at the position `x`, which shows the result of one cell of a table.
 
     Attributes:
@@ -47,7 +47,7 @@ class Dot:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Series:
+class SeriesLayout:
     """A series of points whose values are in tables.
 
     Attributes:
@@ -59,13 +59,13 @@ class Series:
     label: str
     table: str
     metric: str
-    points: tuple[Dot, ...]
+    points: tuple[PointLayout, ...]
     against: str | None = None
     colour: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
-class Through:
+class CurveLayout:
     """The learning curve of a cell, which shows a metric of its pretraining for each epoch.
 
     Attributes:
@@ -85,17 +85,17 @@ class Through:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Panel:
+class PanelLayout:
     """A panel of a figure, which shows either series of points or learning curves."""
 
-    x: Axis
-    y: Axis
+    x: AxisLayout
+    y: AxisLayout
     title: str = ""
-    series: tuple[Series, ...] = ()
-    curves: tuple[Through, ...] = ()
+    series: tuple[SeriesLayout, ...] = ()
+    curves: tuple[CurveLayout, ...] = ()
 
     @property
-    def shown(self) -> tuple[Series | Through, ...]:
+    def series_and_curves(self) -> tuple[SeriesLayout | CurveLayout, ...]:
         return (*self.series, *self.curves)
 
 
@@ -110,7 +110,7 @@ class CellReference:
 
 
 @dataclass(frozen=True)
-class Look:
+class SeriesStyle:
     """The colour and marker of a series or curve, as indices into the list of colours and the list of markers."""
 
     colour: int
@@ -118,7 +118,7 @@ class Look:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Figure:
+class FigureLayout:
     """A figure of the paper.
 
     Attributes:
@@ -132,40 +132,44 @@ class Figure:
     figure: str
     caption: str
     source: str
-    panels: tuple[Panel, ...]
+    panels: tuple[PanelLayout, ...]
     columns: int = 1
     epochs: int = 300
     legend: tuple[str, ...] = ()
     notes: tuple[str, ...] = field(default_factory=tuple)
 
-    def tables(self) -> tuple[str, ...]:
+    def table_ids(self) -> tuple[str, ...]:
         """Return the ids of the tables to which the figure refers."""
-        return tuple(dict.fromkeys(reference.table for reference in self.references()))
+        return tuple(dict.fromkeys(reference.table for reference in self.cell_references()))
 
-    def looks(self) -> dict[str, Look]:
+    def series_styles(self) -> dict[str, SeriesStyle]:
         """Return the colour and marker for each label in the legend, which are the same in all panels.
 
         No two labels in the legend have the same marker.
         """
-        colour_of = {one.label: one.colour or one.label for panel in self.panels for one in panel.shown}
-        labels = self.legend or tuple(colour_of)
-        colours = list(dict.fromkeys(colour_of[label] for label in labels))
-        return {label: Look(colours.index(colour_of[label]), number) for number, label in enumerate(labels)}
+        colour_by_label = {
+            series.label: series.colour or series.label for panel in self.panels for series in panel.series_and_curves
+        }
+        labels = self.legend or tuple(colour_by_label)
+        colours = list(dict.fromkeys(colour_by_label[label] for label in labels))
+        return {
+            label: SeriesStyle(colours.index(colour_by_label[label]), number) for number, label in enumerate(labels)
+        }
 
-    def references(self) -> Iterator[CellReference]:
+    def cell_references(self) -> Iterator[CellReference]:
         """Yield every cell to which the figure refers, with the key that names the cell in the figure's file."""
         for i, panel in enumerate(self.panels):
             for j, series in enumerate(panel.series):
                 key = f"panels[{i}].series[{j}]"
                 if series.against is not None:
                     yield CellReference(f"{key}.against", series.table, series.against, series.metric)
-                for k, dot in enumerate(series.points):
-                    if dot.cell is not None:
-                        at = f"{key}.points[{k}]"
-                        yield CellReference(at, dot.table or series.table, dot.cell, series.metric)
-            for j, through in enumerate(panel.curves):
-                yield CellReference(f"panels[{i}].curves[{j}]", through.table, through.cell, through.end)
+                for k, point in enumerate(series.points):
+                    if point.cell is not None:
+                        point_key = f"{key}.points[{k}]"
+                        yield CellReference(point_key, point.table or series.table, point.cell, series.metric)
+            for j, curve in enumerate(panel.curves):
+                yield CellReference(f"panels[{i}].curves[{j}]", curve.table, curve.cell, curve.end)
 
 
-COLOURS = 4  # with more than four colours, some would look the same in greyscale
-MARKERS = 12
+MAX_COLOURS = 4  # with more than four colours, some would look the same in greyscale
+MAX_MARKERS = 12

@@ -5,7 +5,7 @@ from __future__ import annotations
 from harness.config.declarations import paper_order, project_root, read_as
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.from_dict import unknown
-from harness.reporting.layouts.figure_layout import COLOURS, MARKERS, Figure
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout
 from harness.specs.metrics import METRICS
 
 
@@ -15,25 +15,25 @@ def figure_ids() -> list[str]:
     return sorted((path.stem.removeprefix("figure") for path in folder.glob("figure*.yaml")), key=paper_order)
 
 
-def read_figure(figure: str) -> tuple[Figure, Document]:
+def read_figure_layout(figure: str) -> tuple[FigureLayout, Document]:
     """Read and check the file of a figure; return the figure, and the document with the line number of every key."""
     document = read_yaml(project_root() / "tables" / f"figure{figure}.yaml")
-    described = read_as(Figure, document)
-    if described.figure != figure:
-        raise document.error("figure", f"is '{described.figure}' in the file of figure {figure}")
-    for i, panel in enumerate(described.panels):
+    layout = read_as(FigureLayout, document)
+    if layout.figure != figure:
+        raise document.error("figure", f"is '{layout.figure}' in the file of figure {figure}")
+    for i, panel in enumerate(layout.panels):
         for name, axis in (("x", panel.x), ("y", panel.y)):
             if axis.labels and len(axis.labels) != len(axis.ticks):
                 raise document.error(f"panels[{i}].{name}.labels", "must be one label per tick")
         if bool(panel.series) == bool(panel.curves):
             raise document.error(f"panels[{i}]", "must have either series or curves")
-    labels = {one.label for panel in described.panels for one in panel.shown}
-    if described.legend and sorted(described.legend) != sorted(labels):
+    labels = {series.label for panel in layout.panels for series in panel.series_and_curves}
+    if layout.legend and sorted(layout.legend) != sorted(labels):
         raise document.error("legend", f"must be these labels in some order: {', '.join(sorted(labels))}")
-    looks = described.looks()
-    if len(looks) > MARKERS or len({look.colour for look in looks.values()}) > COLOURS:
-        raise document.error("panels", f"at most {MARKERS} labels in {COLOURS} colours can be told apart")
-    for reference in described.references():
+    styles = layout.series_styles()
+    if len(styles) > MAX_MARKERS or len({style.colour for style in styles.values()}) > MAX_COLOURS:
+        raise document.error("panels", f"at most {MAX_MARKERS} labels in {MAX_COLOURS} colours can be told apart")
+    for reference in layout.cell_references():
         if reference.metric is not None and reference.metric not in METRICS:
             raise document.error(reference.key, unknown(reference.metric, METRICS, "metric"))
-    return described, document
+    return layout, document

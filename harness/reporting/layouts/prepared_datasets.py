@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True)
-class Prepared:
+class PreparedDatasets:
     """The information about the datasets on this machine that a report needs.
 
     Attributes:

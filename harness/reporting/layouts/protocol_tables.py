@@ -5,15 +5,18 @@ from __future__ import annotations
 from dataclasses import fields
 
 from harness.config.expand import expand
-from harness.reporting.layouts.prepared_datasets import Prepared
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.specs.pretraining import View
 
-Described = dict[tuple[str, str], float]  # our numbers, by cell and metric
+ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric
 
-CONFIGURED, COUNTED = "6", "10"  # Table 6 shows settings of the configuration, and Table 10 shows image counts
+AUGMENTATION_TABLE, IMAGE_COUNT_TABLE = (
+    "6",
+    "10",
+)  # Table 6 shows settings of the configuration, and Table 10 shows image counts
 
 # The datasets in Table 10, which lists VOC 2007 only once, for both classification and detection.
-DATASETS_COUNTED = (
+COUNTED_DATASETS = (
     "imagenet",
     "food101",
     "cifar10",
@@ -32,21 +35,21 @@ DATASETS_COUNTED = (
 )
 
 
-def described_cells(table: str) -> tuple[str, ...]:
+def protocol_cells(table: str) -> tuple[str, ...]:
     """Return the cells of Table 6 or 10, whose numbers do not come from runs; return () for every other table."""
-    if table == COUNTED:
-        return DATASETS_COUNTED
-    return tuple(dict.fromkeys(cell for cell, _ in _views())) if table == CONFIGURED else ()
+    if table == IMAGE_COUNT_TABLE:
+        return COUNTED_DATASETS
+    return tuple(dict.fromkeys(cell for cell, _ in _augmentation_numbers())) if table == AUGMENTATION_TABLE else ()
 
 
-def described(table: str, profile: str, prepared: Prepared) -> Described:
+def protocol_numbers(table: str, profile: str, prepared: PreparedDatasets) -> ProtocolNumbers:
     """Return our numbers for Table 6 or 10; return an empty dictionary for all other tables."""
-    if table == COUNTED:
+    if table == IMAGE_COUNT_TABLE:
         return dict(prepared.counts)
-    return _views(profile) if table == CONFIGURED else {}
+    return _augmentation_numbers(profile) if table == AUGMENTATION_TABLE else {}
 
 
-def _views(profile: str = "imagenet") -> Described:
+def _augmentation_numbers(profile: str = "imagenet") -> ProtocolNumbers:
     """Return the settings of the two views with which BYOL is pretrained.
 
     Every view is cropped, so Table 6 shows a probability of 1 for the crop.
@@ -57,10 +60,10 @@ def _views(profile: str = "imagenet") -> Described:
     return {
         (name, metric): value
         for metric, view in (("views.t", views.first), ("views.t_prime", views.second))
-        for name, value in {"crop": 1.0, **_shares(view)}.items()
+        for name, value in {"crop": 1.0, **_float_settings(view)}.items()
     }
 
 
-def _shares(view: View) -> dict[str, float]:
-    values = {one.name: getattr(view, one.name) for one in fields(view)}
+def _float_settings(view: View) -> dict[str, float]:
+    values = {field.name: getattr(view, field.name) for field in fields(view)}
     return {name: value for name, value in values.items() if isinstance(value, float)}

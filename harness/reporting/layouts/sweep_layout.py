@@ -14,38 +14,38 @@ from harness.config.search_space import Search
 from harness.config.sweeps import SweepFile, as_table, is_method, method_title, varied
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import LabelValue, Layout, PaperNumber, Row
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.table_layout import LabelValue, PaperNumber, Row, TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.base import held_out_name
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 
-METHOD = "method"  # the column that names recipes and own methods
-ENCODER = "encoder"  # the column that names imported encoders
-TRIAL, STOPPED = "trial", "stopped"  # the columns that only the table of a search has
+METHOD_COLUMN = "method"  # the column that names recipes and own methods
+ENCODER_COLUMN = "encoder"  # the column that names imported encoders
+TRIAL_COLUMN, STOPPED_COLUMN = "trial", "stopped"  # the columns that only the table of a search has
 # the files of the encoders that BYOL's authors have released, with the table and cell of their published results
-RELEASED = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res200x2.pkl": ("1b", "byol_200x2")}
+RELEASED_ENCODER_CELLS = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res200x2.pkl": ("1b", "byol_200x2")}
 
 
 @dataclass(frozen=True, kw_only=True)
-class SweepLayout(Layout):
+class SweepLayout(TableLayout):
     """The layout of a sweep's table. Its rows are sorted by their score on the held-out split, the best first.
 
     Attributes:
         axes: the settings that vary independently of each other. Settings that vary together count as one.
-        beside: the cells that the figure leaves out, because they are only compared with the varied ones.
-        held_out: the metric by which rows are sorted; empty if the evaluation has no score on a held-out split.
-        tested: the cells whose test results are shown; None for all cells. A sweep whose test results are hidden shows
-            those of the best cell as soon as every cell has its held-out score.
+        baseline_cells: the cells that the figure leaves out, because they are only compared with the varied ones.
+        held_out_metric: the metric by which rows are sorted; empty if the evaluation has no score on a held-out split.
+        tested_cells: the cells whose test results are shown; None for all cells. A sweep whose test results are hidden
+            shows those of the best cell as soon as every cell has its held-out score.
         search: how the cells were chosen, if `harness search` has chosen them; its table shows no test results.
 
     """
 
     has_paper: ClassVar[bool] = False
     axes: tuple[str, ...]
-    beside: tuple[str, ...] = ()
-    held_out: str
-    tested: tuple[str, ...] | None
+    baseline_cells: tuple[str, ...] = ()
+    held_out_metric: str
+    tested_cells: tuple[str, ...] | None
     search: Search | None = None
 
     @property
@@ -56,85 +56,96 @@ class SweepLayout(Layout):
     def title(self) -> str:
         return f"{'Search' if self.search else 'Sweep'} {self.table}"
 
-    def arranged(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
-        if not self.held_out:
+    def with_sorted_rows(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
+        if not self.held_out_metric:
             return self
-        found = scores(self.held_out)
+        held_out_scores = scores(self.held_out_metric)
         worst = float("-inf")
 
         def score(row: Row) -> float:
-            value = found.get(str(row["cell"]))
+            value = held_out_scores.get(str(row["cell"]))
             return worst if value is None else value
 
         # without a score, the trainings that a search has stopped last are the best
-        rows = sorted(self.rows, key=lambda row: (score(row), row.get(STOPPED) or 0), reverse=True)
+        rows = sorted(self.rows, key=lambda row: (score(row), row.get(STOPPED_COLUMN) or 0), reverse=True)
         done = all(score(row) > worst for row in rows)
         tested = (str(rows[0]["cell"]),) if done and self.search is None else ()
-        return replace(self, rows=tuple(rows), tested=None if self.tested is None else tested)
+        return replace(self, rows=tuple(rows), tested_cells=None if self.tested_cells is None else tested)
 
-    def expects(self, cell: str) -> bool:
-        return not any(row["cell"] == cell and row.get(STOPPED) is not None for row in self.rows)
+    def expects_result(self, cell: str) -> bool:
+        return not any(row["cell"] == cell and row.get(STOPPED_COLUMN) is not None for row in self.rows)
 
-    def shows(self, cell: str, metric: str) -> bool:
-        return metric == self.held_out or self.tested is None or cell in self.tested
+    def shows_result(self, cell: str, metric: str) -> bool:
+        return metric == self.held_out_metric or self.tested_cells is None or cell in self.tested_cells
 
 
-def sweep_layout(sweep: SweepFile, document: Document, expansion: Expansion) -> SweepLayout:
+def build_sweep_layout(sweep: SweepFile, document: Document, expansion: Expansion) -> SweepLayout:
     """Return the layout of a sweep's table, whose labels are the values that the runs really use."""
     declared = {cell.id: cell for cell in as_table(sweep, document)[0].cells}
     cells = {member.cell: member for member in expansion.members if member.cell != UNTRAINED}
     beside = tuple(Path(name).stem if is_method(name) else name for name in sweep.beside)
     evaluation = next(iter(cells.values())).evaluation
-    of = getattr(evaluation, "evaluation", evaluation.kind)
-    usual = f"{of}.{DATASETS[evaluation.data.dataset].metric}"
-    tested = usual if usual in METRICS else next(name for name in METRICS if name.startswith(f"{of}."))
+    evaluation_name = getattr(evaluation, "evaluation", evaluation.kind)
+    usual_metric = f"{evaluation_name}.{DATASETS[evaluation.data.dataset].metric}"
+    tested = (
+        usual_metric
+        if usual_metric in METRICS
+        else next(name for name in METRICS if name.startswith(f"{evaluation_name}."))
+    )
     held_out = held_out_name(tested)
     if held_out not in METRICS and sweep.test == "chosen":
         problem = f"'{sweep.evaluate}' has no score on a held-out split, so there is nothing to choose by"
         raise ConfigError(f"{document.where('evaluate')}: {problem}; show all test results with `test: all`")
-    own, rows, titles = list(cells.values()), list[Row](), varied(sweep)
+    members, rows, titles = list(cells.values()), list[Row](), varied(sweep)
     for number, (cell, member) in enumerate(cells.items(), 1):
         used = member.settings  # without a setting that names a file, such as `data.views`
         # the cells beside the varied ones have no grid
-        given = {**dict.fromkeys(titles), **{name: value for name, (value,) in declared[cell].grid.items()}}
-        row: Row = {"cell": cell, METHOD: cell if cell in beside else method_title(sweep)}
-        row |= {ENCODER: declared[cell].imported, **{name: _label(used.get(name, given[name])) for name in titles}}
-        rows.append({TRIAL: number, **row, STOPPED: expansion.stopped.get(member.subject_key)} if sweep.search else row)
+        grid_values = {**dict.fromkeys(titles), **{name: value for name, (value,) in declared[cell].grid.items()}}
+        row: Row = {"cell": cell, METHOD_COLUMN: cell if cell in beside else method_title(sweep)}
+        row |= {
+            ENCODER_COLUMN: declared[cell].imported,
+            **{name: _label(used.get(name, grid_values[name])) for name in titles},
+        }
+        rows.append(
+            {TRIAL_COLUMN: number, **row, STOPPED_COLUMN: expansion.stopped.get(member.subject_key)}
+            if sweep.search
+            else row
+        )
     axes = tuple(sweep.paired) if sweep.search else (*sweep.grid, *list(sweep.paired)[:1])
     if sweep.encoders:
-        titles = {ENCODER: "Encoder", **titles}
+        titles = {ENCODER_COLUMN: "Encoder", **titles}
     elif beside or not titles:  # a table needs at least one column with labels
-        titles = {METHOD: "Method", **titles}
+        titles = {METHOD_COLUMN: "Method", **titles}
     if sweep.search:
-        titles = {TRIAL: "Trial", **titles, STOPPED: "Stopped at update"}
+        titles = {TRIAL_COLUMN: "Trial", **titles, STOPPED_COLUMN: "Stopped at update"}
     shown = (held_out,) if sweep.search else (held_out, tested)
-    paper, source = _published(sweep, tested)
+    paper, source = _published_numbers(sweep, tested)
     return SweepLayout(
         table=expansion.table,
-        caption=_caption(sweep, own),
+        caption=_caption(sweep, members),
         metrics=tuple(metric for metric in shown if metric in METRICS),
         columns=titles,
         rows=tuple(rows),
         paper=paper,
         source=source,
-        axes=axes or ((METHOD,) if beside else ()),
-        beside=beside if axes else (),
-        held_out=held_out if held_out in METRICS else "",
-        tested=None if sweep.test == "all" else (),
+        axes=axes or ((METHOD_COLUMN,) if beside else ()),
+        baseline_cells=beside if axes else (),
+        held_out_metric=held_out if held_out in METRICS else "",
+        tested_cells=None if sweep.test == "all" else (),
         search=sweep.search,
     )
 
 
-def _published(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[str, PaperNumber]], str]:
+def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[str, PaperNumber]], str]:
     """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
     if sweep.values != "paper" or sweep.data or sweep.set or varied(sweep):
         return {}, ""
     paper, sources = {}, []
     for encoder in sweep.encoders:
         file = named_file("imported", encoder).data.get("source", {}).get("file")
-        if file in RELEASED and read_table(RELEASED[file][0])[0].evaluate == sweep.evaluate:
-            table, cell = RELEASED[file]
-            layout = read_layout(table, declared_cells(table))
+        if file in RELEASED_ENCODER_CELLS and read_table(RELEASED_ENCODER_CELLS[file][0])[0].evaluate == sweep.evaluate:
+            table, cell = RELEASED_ENCODER_CELLS[file]
+            layout = read_table_layout(table, declared_cells(table))
             paper[encoder] = {metric: layout.paper[cell][metric]}
             sources.append(layout.source)
     return paper, "; ".join(dict.fromkeys(sources))

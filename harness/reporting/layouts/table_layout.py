@@ -10,7 +10,7 @@ from harness.specs.metrics import METRICS
 
 LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]
-ALONE = ""  # used in place of the name of a group in tables that have no groups
+NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,7 +26,7 @@ class PaperNumber:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Group:
+class ColumnGroup:
     """Neighbouring columns with a common title; if `metrics` is empty, the columns show the metrics of the table."""
 
     title: str
@@ -34,7 +34,7 @@ class Group:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Bold:
+class BoldRule:
     """The rule by which the best numbers of a table are printed in bold.
 
     Attributes:
@@ -50,7 +50,7 @@ class Bold:
 
 
 @dataclass(frozen=True)
-class Leaf:
+class NumberColumn:
     """A column of numbers, with its headings from top to bottom."""
 
     group: str
@@ -59,7 +59,7 @@ class Leaf:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Layout:
+class TableLayout:
     """The layout of a table: first the columns with labels, then the metrics of each group.
 
     Attributes:
@@ -85,10 +85,10 @@ class Layout:
     source: str
     notes: tuple[str, ...] = ()
     doubts: tuple[str, ...] = ()
-    groups: dict[str, Group] = field(default_factory=dict)
+    groups: dict[str, ColumnGroup] = field(default_factory=dict)
     merged: tuple[str, ...] = ()
     settings: dict[str, str] = field(default_factory=dict)
-    bold: Bold = Bold()
+    bold: BoldRule = BoldRule()
     quoted: tuple[str, ...] = ()
     # whether this is a table of the papers, and not the table of a sweep
     has_paper: ClassVar[bool] = True
@@ -107,65 +107,65 @@ class Layout:
     def title(self) -> str:
         return f"Table {self.table}"
 
-    def arranged(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
+    def with_sorted_rows(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
         """Return the layout with the rows in their final order, which may depend on the results.
 
         `scores(metric)` returns the mean of our results for each cell; None if a seed has no result yet.
         """
         return self
 
-    def shows(self, cell: str, metric: str) -> bool:
+    def shows_result(self, cell: str, metric: str) -> bool:
         """Return whether the table shows our result for a cell and one of its metrics."""
         return True
 
-    def expects(self, cell: str) -> bool:
+    def expects_result(self, cell: str) -> bool:
         """Return whether a cell without a result will get one, so that the notes below the table name it as missing."""
         return True
 
-    def metrics_of(self, group: str) -> tuple[str, ...]:
+    def group_metrics(self, group: str) -> tuple[str, ...]:
         own = self.groups[group].metrics if group in self.groups else ()
         return own or self.metrics
 
-    def leaves(self) -> list[Leaf]:
+    def number_columns(self) -> list[NumberColumn]:
         """Return the columns of numbers.
 
         If all groups show the same metrics, the heading of a metric stands above the headings of the groups, as in the
         paper.
         """
         if not self.groups:
-            return [Leaf(ALONE, metric, (METRICS[metric].title,)) for metric in self.metrics]
+            return [NumberColumn(NO_GROUP, metric, (METRICS[metric].title,)) for metric in self.metrics]
         titles = {name: group.title for name, group in self.groups.items()}
         if not any(group.metrics for group in self.groups.values()):
             return [
-                Leaf(name, metric, (METRICS[metric].title, title))
+                NumberColumn(name, metric, (METRICS[metric].title, title))
                 for metric in self.metrics
                 for name, title in titles.items()
             ]
-        plain = self.metrics_stand_below
+        plain = self.metrics_in_footer
         return [
-            Leaf(name, metric, (title,) if plain else (title, METRICS[metric].title))
+            NumberColumn(name, metric, (title,) if plain else (title, METRICS[metric].title))
             for name, title in titles.items()
-            for metric in self.metrics_of(name)
+            for metric in self.group_metrics(name)
         ]
 
-    def names(self) -> dict[str, str]:
+    def cell_names(self) -> dict[str, str]:
         """Return a readable name for each cell: the name of its row, followed by its group if the table has groups."""
         return {
-            cell: f"{self.name_of(row)}, {self.groups[group].title}" if group in self.groups else self.name_of(row)
+            cell: f"{self.row_name(row)}, {self.groups[group].title}" if group in self.groups else self.row_name(row)
             for row in self.rows
-            for group, cell in cells_of(row).items()
+            for group, cell in cells_by_group(row).items()
         }
 
-    def names_of(self, cells: Collection[str]) -> list[str]:
+    def short_names(self, cells: Collection[str]) -> list[str]:
         """Return readable names for the given cells; if all cells of a row are given, return the row's name once."""
-        names, found = self.names(), []
+        names, short_names = self.cell_names(), []
         for row in self.rows:
-            own = list(cells_of(row).values())
-            among = [cell for cell in own if cell in cells]
-            found += [self.name_of(row)] if among == own else [names[cell] for cell in among]
-        return found
+            all_cells = list(cells_by_group(row).values())
+            given_cells = [cell for cell in all_cells if cell in cells]
+            short_names += [self.row_name(row)] if given_cells == all_cells else [names[cell] for cell in given_cells]
+        return short_names
 
-    def name_of(self, row: Row) -> str:
+    def row_name(self, row: Row) -> str:
         """Return a readable name for a row, such as `BYOL` or `no predictor, target network, β 1`.
 
         The name is the row's first label if no other row has this label, and otherwise all labels of the row. If a row
@@ -173,13 +173,13 @@ class Layout:
         """
         first = next(iter(self.columns), "")
         label = row.get(first)
-        if isinstance(label, str) and [one.get(first) for one in self.rows].count(label) == 1:
+        if isinstance(label, str) and [other_row.get(first) for other_row in self.rows].count(label) == 1:
             return label
-        labels = (_in_words(title, row.get(column)) for column, title in self.columns.items())
-        return ", ".join(filter(None, labels)) or next(iter(cells_of(row).values()))
+        labels = (_label_in_words(title, row.get(column)) for column, title in self.columns.items())
+        return ", ".join(filter(None, labels)) or next(iter(cells_by_group(row).values()))
 
     @property
-    def metrics_stand_below(self) -> bool:
+    def metrics_in_footer(self) -> bool:
         """Return whether the table has groups, and declares exactly one metric for each group.
 
         If each group declares one metric, the metrics are named in the notes below the table instead of its headings,
@@ -188,7 +188,7 @@ class Layout:
         return bool(self.groups) and all(len(group.metrics) == 1 for group in self.groups.values())
 
 
-def _in_words(title: str, value: LabelValue | dict[str, str]) -> str:
+def _label_in_words(title: str, value: LabelValue | dict[str, str]) -> str:
     """Return a label that can be understood alone: the heading of its column is added to numbers and check marks."""
     if value is None or isinstance(value, str):
         return value or ""
@@ -198,7 +198,7 @@ def _in_words(title: str, value: LabelValue | dict[str, str]) -> str:
     return f"{title} {value}"
 
 
-def cells_of(row: Row) -> dict[str, str]:
-    """Return a dictionary from groups to the cells of a row; in a table without groups, its only key is ALONE."""
+def cells_by_group(row: Row) -> dict[str, str]:
+    """Return a dictionary from groups to the cells of a row; in a table without groups, its only key is NO_GROUP."""
     cells = row.get("cells")
-    return cells if isinstance(cells, dict) else {ALONE: str(row["cell"])}
+    return cells if isinstance(cells, dict) else {NO_GROUP: str(row["cell"])}

@@ -12,7 +12,7 @@ from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.collect import SeedResult
 from harness.reporting.tables.equivalence import Verdict
 
-Status = Literal["complete", "partial", "pending", "failed", "diverged", "quoted"]
+NumberStatus = Literal["complete", "partial", "pending", "failed", "diverged", "quoted"]
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class CellNumber:
     seeds: int
     seeds_required: int
     paper: PaperNumber | None
-    status: Status
+    status: NumberStatus
     collapsed: int  # number of seeds for which the diagnostics detected a collapse
     diverged: int  # number of seeds whose run diverged; their result is the score of random guessing
     run_keys: tuple[str, ...]
@@ -49,7 +49,7 @@ class CellNumber:
         return None if self.ours is None or self.paper is None else self.ours - self.paper.mean
 
 
-def aggregate(cell: str, metric: str, results: list[SeedResult], paper: PaperNumber | None) -> CellNumber:
+def aggregate_seeds(cell: str, metric: str, results: list[SeedResult], paper: PaperNumber | None) -> CellNumber:
     values: dict[int, float] = {}
     states: list[str] = []
     for result in results:
@@ -75,7 +75,7 @@ def aggregate(cell: str, metric: str, results: list[SeedResult], paper: PaperNum
     )
 
 
-def _status(states: list[str]) -> Status:
+def _status(states: list[str]) -> NumberStatus:
     if all(state == "done" for state in states):
         return "complete"
     if "failed" in states or "not finite" in states:

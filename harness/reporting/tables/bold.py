@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
-from harness.reporting.layouts.table_layout import cells_of
+from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.table import Side, Table, rows_of, sides
+from harness.reporting.tables.table import Side, Table, column_sides, visible_rows
 from harness.specs.metrics import METRICS
 
 
@@ -20,7 +20,7 @@ def best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     if not table.layout.bold.best:
         return set()
     best: set[tuple[str, str, Side]] = set()
-    for numbers in _compared(table):
+    for numbers in _comparison_groups(table):
         ours = [number for number in numbers if number.status != "quoted"]
         finished = all(number.ours is not None and number.seeds == number.seeds_required for number in ours)
         if finished:
@@ -29,16 +29,16 @@ def best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     return best
 
 
-def _compared(table: Table) -> Iterator[list[CellNumber]]:
+def _comparison_groups(table: Table) -> Iterator[list[CellNumber]]:
     """Yield the groups of numbers that are compared with each other; the best of each group is printed in bold."""
     bold = table.layout.bold
     sets: dict[tuple[Any, ...], list[CellNumber]] = defaultdict(list)
-    for leaf in table.layout.leaves():
-        for row in rows_of(table) if "ours" in sides(table, leaf) else ():
-            number = table.numbers.get((cells_of(row).get(leaf.group, ""), leaf.metric))
+    for column in table.layout.number_columns():
+        for row in visible_rows(table) if "ours" in column_sides(table, column) else ():
+            number = table.numbers.get((cells_by_group(row).get(column.group, ""), column.metric))
             if number is not None:
-                of = None if bold.across_groups else leaf.group
-                sets[leaf.metric, of, row.get(bold.within or "")].append(number)
+                group = None if bold.across_groups else column.group
+                sets[column.metric, group, row.get(bold.within or "")].append(number)
     yield from sets.values()
 
 

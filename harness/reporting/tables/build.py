@@ -9,29 +9,31 @@ from typing import Any
 
 from harness.config.expand import UNTRAINED
 from harness.config.members import Expansion, Member
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.reporting.layouts.protocol_tables import COUNTED, described
-from harness.reporting.layouts.table_layout import Layout, PaperNumber, cells_of
-from harness.reporting.tables.aggregate import CellNumber, Status, aggregate
-from harness.reporting.tables.collect import PRETRAINED, SeedResult
-from harness.reporting.tables.equivalence import Verdict, verdict
-from harness.reporting.tables.replacements import equal_cells, scale_here, telling
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
+from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, protocol_numbers
+from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cells_by_group
+from harness.reporting.tables.aggregate import CellNumber, NumberStatus, aggregate_seeds
+from harness.reporting.tables.collect import PRETRAIN_METRIC_PREFIX, SeedResult
+from harness.reporting.tables.equivalence import Verdict, judge_equivalence
+from harness.reporting.tables.replacements import describe_scale, group_equal_cells, notable_replacements
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import Pretrain
 
 
-def _without_runs(cell: str, metric: str, paper: PaperNumber | None, status: Status, ours: float | None) -> CellNumber:
+def _number_without_runs(
+    cell: str, metric: str, paper: PaperNumber | None, status: NumberStatus, ours: float | None
+) -> CellNumber:
     """Return a number that does not come from a run, such as a number that the paper quotes from other work."""
     return CellNumber(cell, metric, ours, None, 0, 0, paper, status, collapsed=0, diverged=0, run_keys=())
 
 
 def build_table(
-    layout: Layout,
+    layout: TableLayout,
     expansion: Expansion | None,
     collected: Mapping[str, list[SeedResult]],
     profile: str = "",
-    prepared: Prepared = Prepared(),  # noqa: B008  # frozen
+    prepared: PreparedDatasets = PreparedDatasets(),  # noqa: B008  # frozen
 ) -> Table:
     """Build a table from its layout and the results of its runs.
 
@@ -39,26 +41,28 @@ def build_table(
     """
     members = expansion.members if expansion else ()
     profile = expansion.profile if expansion else profile
-    facts = described(layout.table, profile, prepared)
-    layout = layout.arranged(partial(_means, collected))
+    protocol_values = protocol_numbers(layout.table, profile, prepared)
+    layout = layout.with_sorted_rows(partial(_complete_means, collected))
     if expansion and expansion.note:
         layout = replace(layout, notes=(expansion.note, *layout.notes))
     conditions: dict[str, tuple[object, ...]] = {}
     for member in members:
         conditions[member.cell] = (*conditions.get(member.cell, ()), member.condition)
     numbers = {}
-    for cell, metric in _printed(layout, collected):
+    for cell, metric in _printed_numbers(layout, collected):
         paper = layout.paper.get(cell, {}).get(metric)
         if cell in collected:
-            own = [member for member in members if member.cell == cell]
-            number = _of_runs(cell, metric, collected[cell], own, paper)
+            cell_members = [member for member in members if member.cell == cell]
+            number = _number_from_runs(cell, metric, collected[cell], cell_members, paper)
             numbers[cell, metric] = replace(number, condition=conditions[cell])
-        elif (cell, metric) in facts:
-            fact = _without_runs(cell, metric, paper, "complete", facts[cell, metric])
-            numbers[cell, metric] = replace(fact, stand_in=layout.table == COUNTED and prepared.stand_ins)
+        elif (cell, metric) in protocol_values:
+            protocol_number = _number_without_runs(cell, metric, paper, "complete", protocol_values[cell, metric])
+            numbers[cell, metric] = replace(
+                protocol_number, stand_in=layout.table == IMAGE_COUNT_TABLE and prepared.stand_ins
+            )
         else:
-            status: Status = "quoted" if cell in layout.quoted else "pending"
-            numbers[cell, metric] = _without_runs(cell, metric, paper, status, None)
+            status: NumberStatus = "quoted" if cell in layout.quoted else "pending"
+            numbers[cell, metric] = _number_without_runs(cell, metric, paper, status, None)
         if numbers[cell, metric].status not in ("complete", "quoted"):
             commands = prepared.commands.get((layout.table, cell), ())
             numbers[cell, metric] = replace(numbers[cell, metric], commands=commands)
@@ -69,21 +73,23 @@ def build_table(
         numbers={key: number for key, number in numbers.items() if key[0] != UNTRAINED},
         untrained={metric: number for (cell, metric), number in numbers.items() if cell == UNTRAINED},
         cells=tuple(dict.fromkeys(cell for cell, _ in numbers if cell != UNTRAINED)),
-        imported=tuple(dict.fromkeys(m.cell for m in members if m.subject.imported)),
-        used=_used(layout, members),
-        scale_here=scale_here(members),
-        replaced=telling(members),
-        one_run=equal_cells({cell: tuple(result.evaluation_key for result in of) for cell, of in collected.items()}),
-        one_condition=equal_cells(conditions),
-        seeds=_fewer_seeds(expansion),
+        imported_cells=tuple(dict.fromkeys(member.cell for member in members if member.subject.imported)),
+        used_values=_used_values(layout, members),
+        scale_note=describe_scale(members),
+        replaced=notable_replacements(members),
+        same_run_cells=group_equal_cells(
+            {cell: tuple(result.evaluation_key for result in seed_results) for cell, seed_results in collected.items()}
+        ),
+        same_condition_cells=group_equal_cells(conditions),
+        fewer_seeds=_fewer_seeds(expansion),
         tuned_on=expansion.tuned_on if expansion else None,
     )
 
 
-def _means(collected: Mapping[str, list[SeedResult]], metric: str) -> dict[str, float | None]:
+def _complete_means(collected: Mapping[str, list[SeedResult]], metric: str) -> dict[str, float | None]:
     """Return the mean of all seeds for each cell, or None if a seed has no result."""
-    numbers = (aggregate(cell, metric, results, None) for cell, results in collected.items())
-    return {one.cell: one.ours if one.seeds == one.seeds_required else None for one in numbers}
+    numbers = (aggregate_seeds(cell, metric, results, None) for cell, results in collected.items())
+    return {number.cell: number.ours if number.seeds == number.seeds_required else None for number in numbers}
 
 
 def _fewer_seeds(expansion: Expansion | None) -> tuple[int, int] | None:
@@ -92,29 +98,29 @@ def _fewer_seeds(expansion: Expansion | None) -> tuple[int, int] | None:
     return len(expansion.seeds), expansion.seeds_declared
 
 
-def _printed(layout: Layout, collected: Mapping[str, list[SeedResult]]) -> Iterable[tuple[str, str]]:
+def _printed_numbers(layout: TableLayout, collected: Mapping[str, list[SeedResult]]) -> Iterable[tuple[str, str]]:
     """Yield the cells and metrics of a table in the order of the rows; cells that were not requested are left out."""
-    cells = {cell: group for row in layout.rows for group, cell in cells_of(row).items()}
+    cells = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     restricted = bool(collected) and any(cell not in collected and cell not in layout.quoted for cell in cells)
     for cell, group in cells.items():
         if cell in collected or not restricted:
-            yield from ((cell, metric) for metric in layout.metrics_of(group) if layout.shows(cell, metric))
+            yield from ((cell, metric) for metric in layout.group_metrics(group) if layout.shows_result(cell, metric))
     if UNTRAINED in collected:
-        shown = (metric for metric in layout.metrics if layout.shows(UNTRAINED, metric))
-        yield from ((UNTRAINED, metric) for metric in shown if not metric.startswith(PRETRAINED))
+        shown = (metric for metric in layout.metrics if layout.shows_result(UNTRAINED, metric))
+        yield from ((UNTRAINED, metric) for metric in shown if not metric.startswith(PRETRAIN_METRIC_PREFIX))
 
 
-def _of_runs(
+def _number_from_runs(
     cell: str, metric: str, results: list[SeedResult], members: list[Member], paper: PaperNumber | None
 ) -> CellNumber:
     """Combine the results of all seeds for one cell and metric, and compare the result with the paper's number.
 
     If this project did not pretrain the encoder, only the paper's numbers are shown for the metrics of the pretraining.
     """
-    if metric.startswith(PRETRAINED) and not any(m.pretraining for m in members):
-        return _without_runs(cell, metric, paper, "quoted", None)
+    if metric.startswith(PRETRAIN_METRIC_PREFIX) and not any(member.pretraining for member in members):
+        return _number_without_runs(cell, metric, paper, "quoted", None)
     number = replace(
-        aggregate(cell, metric, results, paper),
+        aggregate_seeds(cell, metric, results, paper),
         at_paper_scale=all(member.at_paper_scale for member in members),
         stand_in=any(member.evaluation.data.stand_in for member in members),
     )
@@ -126,28 +132,28 @@ def _verdict(number: CellNumber) -> Verdict | None:
         return None
     if number.stand_in or number.unrecorded or not number.at_paper_scale:
         return None
-    return verdict(list(number.values.values()), number.paper)
+    return judge_equivalence(list(number.values.values()), number.paper)
 
 
-def _used(layout: Layout, members: Iterable[Member]) -> dict[tuple[str, str], Any]:
+def _used_values(layout: TableLayout, members: Iterable[Member]) -> dict[tuple[str, str], Any]:
     """Return the values that our runs used for settings, where they differ from the values in the row's labels.
 
     The keys of the returned dictionary are pairs of a cell and a column. Settings whose value is None have no effect,
     and are left out.
     """
-    subjects = {member.cell: member.pretraining for member in members if member.pretraining}
+    pretrainings = {member.cell: member.pretraining for member in members if member.pretraining}
     return {
         (cell, column): value
         for row in layout.rows
-        for cell in cells_of(row).values()
-        if cell in subjects
+        for cell in cells_by_group(row).values()
+        if cell in pretrainings
         for column, setting in layout.settings.items()
-        if (value := _value(subjects[cell], setting)) is not None and value != row.get(column)
+        if (value := _setting_value(pretrainings[cell], setting)) is not None and value != row.get(column)
     }
 
 
-def _value(spec: Pretrain, setting: str) -> Any:
+def _setting_value(spec: Pretrain, setting: str) -> Any:
     """Return the value of a setting in a spec, given a path such as `model.projector[-1]`."""
-    path, _, place = setting.partition("[")
+    path, _, index = setting.partition("[")
     value = reduce(getattr, path.split("."), spec)
-    return value[int(place.removesuffix("]"))] if place else value  # type: ignore[index]
+    return value[int(index.removesuffix("]"))] if index else value  # type: ignore[index]

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 # the prefix of all metrics that the pretraining itself reports, such as alignment
-PRETRAINED = "pretrain."
+PRETRAIN_METRIC_PREFIX = "pretrain."
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,9 @@ class SeedResult:
         for stored in (self.evaluation, self.subject):
             if stored is not None and stored.state in ("failed", "diverged"):
                 return stored.state
-        if self.evaluation is None and any(one is not None and one.state == "failed" for one in self.candidates):
+        if self.evaluation is None and any(
+            candidate is not None and candidate.state == "failed" for candidate in self.candidates
+        ):
             return "failed"  # a diverged candidate is no failure, because another candidate can be selected
         return "done" if self.evaluation is not None and self.evaluation.state == "done" else "pending"
 
@@ -50,8 +52,8 @@ class SeedResult:
         """
         if self.state == "diverged":
             return METRICS[metric].chance(self.classes)
-        of = self.subject if metric.startswith(PRETRAINED) else self.evaluation
-        return of.results.get(metric) if self.state == "done" and of else None
+        run = self.subject if metric.startswith(PRETRAIN_METRIC_PREFIX) else self.evaluation
+        return run.results.get(metric) if self.state == "done" and run else None
 
     @property
     def intact(self) -> bool:
@@ -63,17 +65,17 @@ class SeedResult:
         return bool(self.subject is not None and self.subject.flags.get("collapsed"))
 
 
-def collect(expansion: Expansion, results: Results) -> dict[str, list[SeedResult]]:
+def collect_results(expansion: Expansion, results: Results) -> dict[str, list[SeedResult]]:
     """Return the results of every cell, sorted by seed."""
     keys = {key for member in expansion.members for key in member.keys}
     stored = results.find(sorted(keys))
     cells: dict[str, list[SeedResult]] = {cell: [] for cell in expansion.cells}
     for member in expansion.members:
-        cells[member.cell].append(_result(member, stored))
+        cells[member.cell].append(_seed_result(member, stored))
     return cells
 
 
-def _result(member: Member, stored: Mapping[str, Stored]) -> SeedResult:
+def _seed_result(member: Member, stored: Mapping[str, Stored]) -> SeedResult:
     return SeedResult(
         member.seed,
         member.subject_key,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import io
 
-from harness.reporting.tables.row_labels import settings_here
+from harness.reporting.tables.row_labels import all_replacements
 from harness.reporting.tables.table import Table
 
 CSV_COLUMNS = (
@@ -35,7 +35,9 @@ def render_csv(table: Table) -> str:
     except for settings without effect. `unrecorded` is the number of seeds whose value may have been changed in MLflow
     by hand.
     """
-    equal = {cell: [other for other in cells if other != cell] for cells in table.one_condition for cell in cells}
+    equal = {
+        cell: [other for other in cells if other != cell] for cells in table.same_condition_cells for cell in cells
+    }
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(CSV_COLUMNS)
@@ -46,16 +48,16 @@ def render_csv(table: Table) -> str:
                 table.layout.table,
                 number.cell,
                 number.metric,
-                _full(number.ours),
-                _full(number.half_range),
+                _format_number(number.ours),
+                _format_number(number.half_range),
                 number.seeds,
-                _full(paper.mean if paper else None),
-                _full(paper.half_range if paper else None),
-                _full(None if number.stand_in else number.delta),
+                _format_number(paper.mean if paper else None),
+                _format_number(paper.half_range if paper else None),
+                _format_number(None if number.stand_in else number.delta),
                 number.status,
                 number.verdict.text if number.verdict else "",
                 " ".join(number.run_keys),
-                "; ".join(f"{setting}={value}" for setting, value in settings_here(table, number.cell)),
+                "; ".join(f"{setting}={value}" for setting, value in all_replacements(table, number.cell)),
                 " ".join(equal.get(number.cell, ())),
                 number.unrecorded or "",
             ]
@@ -64,10 +66,10 @@ def render_csv(table: Table) -> str:
 
 
 AGREEMENT_COLUMNS = ("table", "metric", "rows", "measure", "value", "low", "high")
-CLAIMS = ("claims_hold", "claims_fail", "claims_undecided")
+CLAIM_MEASURES = ("claims_hold", "claims_fail", "claims_undecided")
 
 
-def render_agreement(table: Table) -> str:
+def render_agreement_csv(table: Table) -> str:
     """Return as CSV how similar our order of the rows is to the paper's, and how many of the papers' claims hold.
 
     Claims that also refer to other tables are not counted. `low` and `high` are the ends of the 90 % interval of a
@@ -76,15 +78,16 @@ def render_agreement(table: Table) -> str:
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(AGREEMENT_COLUMNS)
-    for one in table.agreements:
-        for name, found in (("kendall_tau_b", one.kendall), ("spearman_rho", one.spearman)):
-            numbers = map(_full, (found.value, found.low, found.high))
-            writer.writerow([table.layout.table, one.metric, one.rows, name, *numbers])
+    for agreement in table.agreements:
+        for name, correlation in (("kendall_tau_b", agreement.kendall), ("spearman_rho", agreement.spearman)):
+            numbers = map(_format_number, (correlation.value, correlation.low, correlation.high))
+            writer.writerow([table.layout.table, agreement.metric, agreement.rows, name, *numbers])
     writer.writerows(
-        [table.layout.table, "", "", name, n, "", ""] for name, n in zip(CLAIMS, table.claims, strict=True)
+        [table.layout.table, "", "", name, count, "", ""]
+        for name, count in zip(CLAIM_MEASURES, table.claim_counts, strict=True)
     )
     return out.getvalue()
 
 
-def _full(number: float | None) -> str:
+def _format_number(number: float | None) -> str:
     return "" if number is None else repr(float(f"{round(number, 12):.12g}") + 0.0)  # adding 0.0 turns -0.0 into 0.0

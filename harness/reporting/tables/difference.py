@@ -8,7 +8,7 @@ from statistics import mean, stdev
 
 from scipy import special
 
-from harness.reporting.tables.equivalence import LEVEL
+from harness.reporting.tables.equivalence import SIGNIFICANCE_LEVEL
 
 
 def welch_interval(first: Collection[float], second: Collection[float]) -> tuple[float, float] | None:
@@ -25,6 +25,8 @@ def welch_interval(first: Collection[float], second: Collection[float]) -> tuple
     if error == 0:
         return difference, difference
     # errors are divided before they are raised to the fourth power, so that extreme results cause no overflow
-    freedom = 1 / sum((one / error) ** 4 / (len(values) - 1) for one, values in zip(errors, samples, strict=True))
-    half = float(special.stdtrit(freedom, 1 - LEVEL)) * error
+    freedom = 1 / sum(
+        (sample_error / error) ** 4 / (len(values) - 1) for sample_error, values in zip(errors, samples, strict=True)
+    )
+    half = float(special.stdtrit(freedom, 1 - SIGNIFICANCE_LEVEL)) * error
     return difference - half, difference + half

@@ -14,16 +14,18 @@ from typing import Literal
 
 from harness.reporting.layouts.table_layout import PaperNumber
 
-DEFAULT_MARGIN = 0.5  # the default margin in percentage points
-WIDEST_MARGIN = 1.0
-LEVEL = 0.05  # significance level of each of the two tests
-FEWEST_SEEDS = 3
-MOST_SEEDS = 50
+DEFAULT_MARGIN_POINTS = 0.5  # the default margin in percentage points
+MAX_MARGIN_POINTS = 1.0
+SIGNIFICANCE_LEVEL = 0.05  # significance level of each of the two tests
+MIN_SEEDS = 3
+MAX_SEEDS = 50
 PAPER_SEEDS = 3
-HALF_RANGE_PRINTED = 0.25  # the paper prints "± x", half the range of its results, only if x is above 0.25 points
+PAPER_MAX_HIDDEN_HALF_RANGE = (
+    0.25  # the paper prints "± x", half the range of its results, only if x is above 0.25 points
+)
 # the expected difference between the highest and lowest of three numbers from a standard normal distribution
-RANGE = 1.6926
-ROUNDING = 0.1**2 / 12  # the variance of the error that the paper makes by rounding to one decimal
+EXPECTED_RANGE_OF_THREE = 1.6926
+ROUNDING_VARIANCE = 0.1**2 / 12  # the variance of the error that the paper makes by rounding to one decimal
 
 VerdictName = Literal["equivalent", "different", "underpowered"]
 
@@ -36,7 +38,7 @@ class Verdict:
         name: `equivalent` if the whole interval from `low` to `high` lies within the margin, `different` if the whole
             interval lies outside, and `underpowered` if only a part of the interval lies within the margin.
         more_seeds: how many additional seeds are probably needed to decide between `equivalent` and `different`.
-            `more_seeds` is None if no more seeds are needed, or if even MOST_SEEDS seeds would not be enough.
+            `more_seeds` is None if no more seeds are needed, or if even MAX_SEEDS seeds would not be enough.
         low, high: the 90 % confidence interval for the difference between our mean and the paper's.
 
     """
@@ -62,7 +64,7 @@ class Verdict:
         if self.name == "different":
             return f"{self.difference:+.1f}"
         if self.more_seeds is None:
-            return f"more than {MOST_SEEDS} seeds"
+            return f"more than {MAX_SEEDS} seeds"
         return f"{self.more_seeds} more seed{'' if self.more_seeds == 1 else 's'}"
 
     @property
@@ -71,61 +73,63 @@ class Verdict:
         return forms[self.name].format(self.name, self.detail)
 
 
-def verdict(ours: Sequence[float], paper: PaperNumber, margin: float | None = None) -> Verdict | None:
+def judge_equivalence(ours: Sequence[float], paper: PaperNumber, margin: float | None = None) -> Verdict | None:
     """Compare our results for all seeds with the paper's number; all numbers are in percentage points.
 
     Return None if there are fewer than three seeds, because their variation could not be estimated reliably.
     """
     if margin is None:
-        margin = declared_margin(paper)
-    if not 0 < margin <= WIDEST_MARGIN:
-        raise ValueError(f"the margin must be above 0 and at most {WIDEST_MARGIN} points, not {margin}")
+        margin = equivalence_margin(paper)
+    if not 0 < margin <= MAX_MARGIN_POINTS:
+        raise ValueError(f"the margin must be above 0 and at most {MAX_MARGIN_POINTS} points, not {margin}")
     seeds = len(ours)
-    if seeds < FEWEST_SEEDS:
+    if seeds < MIN_SEEDS:
         return None
     difference, spread = fmean(ours) - paper.mean, stdev(ours)
 
     def decision(count: int) -> VerdictName:
-        half = half_width(spread, count, paper.half_range)
+        half = interval_half_width(spread, count, paper.half_range)
         if abs(difference) + half <= margin:
             return "equivalent"
         return "different" if abs(difference) - half > margin else "underpowered"
 
     name, more = decision(seeds), None
     if name == "underpowered":  # find how many seeds a verdict would need, assuming that mean and spread do not change
-        enough = (count for count in range(seeds + 1, MOST_SEEDS + 1) if decision(count) != "underpowered")
+        enough = (count for count in range(seeds + 1, MAX_SEEDS + 1) if decision(count) != "underpowered")
         total = next(enough, None)
         more = None if total is None else total - seeds
-    half = half_width(spread, seeds, paper.half_range)
+    half = interval_half_width(spread, seeds, paper.half_range)
     return Verdict(name, margin, more, difference - half, difference + half)
 
 
-def declared_margin(paper: PaperNumber) -> float:
+def equivalence_margin(paper: PaperNumber) -> float:
     """Return the margin: the half-range that the paper prints, but at least 0.5 and at most 1.0 points."""
-    return min(max(DEFAULT_MARGIN, paper.half_range or 0.0), WIDEST_MARGIN)
+    return min(max(DEFAULT_MARGIN_POINTS, paper.half_range or 0.0), MAX_MARGIN_POINTS)
 
 
-def half_width(spread: float, seeds: int, half_range: float | None) -> float:
+def interval_half_width(spread: float, seeds: int, half_range: float | None) -> float:
     """Return half the width of the 90 % confidence interval for the difference between our mean and the paper's.
 
-    For n seeds of ours and three of the paper, half the width is t * sqrt(s^2 / n + s_paper^2 / 3 + ROUNDING), where t
-    is a quantile of Student's distribution. The standard deviation s is estimated from our runs and the paper's
-    together, because both are the same experiment. The standard deviation of the paper's runs alone is estimated as
-    2 h / 1.6926, where h is the half-range that the paper prints, or 0.25 if it prints none. s_paper is the larger of s
-    and 2 h / 1.6926.
+    For n seeds of ours and three of the paper, half the width is t * sqrt(s^2 / n + s_paper^2 / 3 + r), where t is a
+    quantile of Student's distribution and r is ROUNDING_VARIANCE. The standard deviation s is estimated from our runs
+    and the paper's together, because both are the same experiment. The standard deviation of the paper's runs alone is
+    estimated as 2 h / 1.6926, where h is the half-range that the paper prints, or 0.25 if it prints none. s_paper is
+    the larger of s and 2 h / 1.6926.
     """
-    printed = 2 * (HALF_RANGE_PRINTED if half_range is None else half_range) / RANGE
+    printed = 2 * (PAPER_MAX_HIDDEN_HALF_RANGE if half_range is None else half_range) / EXPECTED_RANGE_OF_THREE
     freedom = seeds - 1 + PAPER_SEEDS - 1
     spread = math.hypot(spread * math.sqrt(seeds - 1), printed * math.sqrt(PAPER_SEEDS - 1)) / math.sqrt(freedom)
-    of_paper = max(spread, printed)
+    paper_spread = max(spread, printed)
     # math.hypot does not overflow, even if results are extremely large
-    deviation = math.hypot(spread / math.sqrt(seeds), of_paper / math.sqrt(PAPER_SEEDS), math.sqrt(ROUNDING))
+    deviation = math.hypot(
+        spread / math.sqrt(seeds), paper_spread / math.sqrt(PAPER_SEEDS), math.sqrt(ROUNDING_VARIANCE)
+    )
     return _quantile(freedom) * deviation
 
 
 @cache
 def _quantile(freedom: int) -> float:
-    """Return the quantile of Student's distribution; a verdict needs it for up to MOST_SEEDS numbers of seeds."""
+    """Return the quantile of Student's distribution; a verdict needs it for up to MAX_SEEDS numbers of seeds."""
     from scipy import special  # noqa: PLC0415  # scipy takes a second to import
 
-    return float(special.stdtrit(freedom, 1 - LEVEL))
+    return float(special.stdtrit(freedom, 1 - SIGNIFICANCE_LEVEL))

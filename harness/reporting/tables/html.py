@@ -7,18 +7,18 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from harness.reporting.layouts.table_layout import cells_of
+from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.bold import best_numbers
-from harness.reporting.tables.row_labels import labels
-from harness.reporting.tables.table import Side, Table, heading, rows_of, sides
+from harness.reporting.tables.row_labels import format_row_labels
+from harness.reporting.tables.table import Side, Table, column_headings, column_sides, visible_rows
 
 if TYPE_CHECKING:
     pass
 
 
 @dataclass(frozen=True)
-class Heading:
+class HtmlHeading:
     """A heading cell of a table, with the number of columns and rows that it spans."""
 
     text: str
@@ -26,23 +26,30 @@ class Heading:
     rows: int = 1
 
 
-def headings(table: Table) -> list[list[Heading]]:
+def html_header_rows(table: Table) -> list[list[HtmlHeading]]:
     """Return the header rows of a table from top to bottom.
 
     The columns with labels come first, and their headings span all header rows. The last header row says which columns
     contain our numbers and which the paper's.
     """
-    paths = [heading(table, leaf, side) for leaf in table.layout.leaves() for side in sides(table, leaf)]
+    paths = [
+        column_headings(table, column, side)
+        for column in table.layout.number_columns()
+        for side in column_sides(table, column)
+    ]
     levels = [
-        [Heading(above[-1], columns=len(list(same))) for above, same in groupby(path[: depth + 1] for path in paths)]
+        [
+            HtmlHeading(above[-1], columns=len(list(same)))
+            for above, same in groupby(path[: depth + 1] for path in paths)
+        ]
         for depth in range(len(paths[0]))
     ]
-    levels[0] = [Heading(title, rows=len(levels)) for title in table.layout.columns.values()] + levels[0]
+    levels[0] = [HtmlHeading(title, rows=len(levels)) for title in table.layout.columns.values()] + levels[0]
     return levels
 
 
 @dataclass(frozen=True)
-class Part:
+class HtmlCell:
     """A cell of a table on the page, which shows either our number or the paper's.
 
     `column` is the heading that our number and the paper's have in common. `first` is true for the leftmost cell below
@@ -57,24 +64,28 @@ class Part:
 
 
 @dataclass(frozen=True)
-class PageRow:
+class HtmlRow:
     """A row of a table on the page: its name, its labels, and its numbers; None stands for an empty cell."""
 
     name: str
     labels: tuple[str, ...]
-    parts: tuple[Part | None, ...]
+    cells: tuple[HtmlCell | None, ...]
 
 
-def rows(table: Table) -> Iterator[PageRow]:
+def html_body_rows(table: Table) -> Iterator[HtmlRow]:
     best = best_numbers(table)
-    places = [(leaf, shown) for leaf in table.layout.leaves() if (shown := sides(table, leaf))]
-    for row in rows_of(table):
-        cells = cells_of(row)
-        parts: list[Part | None] = []
-        for leaf, shown in places:
-            number = table.numbers.get((cells.get(leaf.group, ""), leaf.metric))
-            column = ", ".join(leaf.headings)
-            for side in shown:
+    columns = [
+        (column, shown_sides)
+        for column in table.layout.number_columns()
+        if (shown_sides := column_sides(table, column))
+    ]
+    for row in visible_rows(table):
+        cells = cells_by_group(row)
+        parts: list[HtmlCell | None] = []
+        for column, shown_sides in columns:
+            number = table.numbers.get((cells.get(column.group, ""), column.metric))
+            heading_text = ", ".join(column.headings)
+            for side in shown_sides:
                 is_best = number is not None and (number.cell, number.metric, side) in best
-                parts.append(Part(number, side, side == shown[0], is_best, column) if number else None)
-        yield PageRow(table.layout.name_of(row), labels(table, row), tuple(parts))
+                parts.append(HtmlCell(number, side, side == shown_sides[0], is_best, heading_text) if number else None)
+        yield HtmlRow(table.layout.row_name(row), format_row_labels(table, row), tuple(parts))

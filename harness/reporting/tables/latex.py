@@ -6,41 +6,41 @@ import re
 from collections.abc import Iterator
 from itertools import groupby
 
-from harness.reporting.tables.footer import footer
-from harness.reporting.tables.number_text import COLLAPSED, DIVERGED, NOT_FINITE, UNRECORDED
+from harness.reporting.tables.footer import footer_lines
+from harness.reporting.tables.number_text import COLLAPSED_MARK, DIVERGED_MARK, NOT_FINITE_MARK, UNRECORDED_MARK
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.text_table import Entry, Grid, grid
+from harness.reporting.tables.text_table import TextCell, TextTable, build_text_table
 
-PACKAGES = "booktabs,amssymb,graphicx"
-SIDEWAYS = 16  # in LaTeX, a table with more than 16 columns of numbers is rotated by 90 degrees
+LATEX_PACKAGES = "booktabs,amssymb,graphicx"
+MAX_UPRIGHT_COLUMNS = 16  # in LaTeX, a table with more than 16 columns of numbers is rotated by 90 degrees
 
 
 def render_latex(table: Table) -> str:
     """Return a table in LaTeX that is no wider than the text of a page.
 
-    Tables with more than SIDEWAYS columns of numbers are rotated and get their own page.
+    Tables with more than MAX_UPRIGHT_COLUMNS columns of numbers are rotated and get their own page.
     """
-    made = grid(table)
-    wide = len(made.headings) > SIDEWAYS
+    text_table = build_text_table(table)
+    wide = len(text_table.headings) > MAX_UPRIGHT_COLUMNS
     lines = [
-        f"% needs \\usepackage{{{PACKAGES}}}",
+        f"% needs \\usepackage{{{LATEX_PACKAGES}}}",
         "\\begin{table}[p]" if wide else "\\begin{table}",
         *(["\\rotatebox{90}{\\begin{minipage}{0.95\\textheight}\\setlength{\\tabcolsep}{3pt}"] if wide else []),
         "\\centering",
         # By default, LaTeX sets the space around a caption as if the caption were below the table.
         "\\setlength{\\abovecaptionskip}{0pt}\\setlength{\\belowcaptionskip}{1ex}",
-        f"\\caption{{{tex(table.caption)}}}",
+        f"\\caption{{{escape_latex(table.caption)}}}",
         "\\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%",
-        f"\\begin{{tabular}}{{{'l' * len(made.labels)}{'r' * len(made.headings)}}}",
+        f"\\begin{{tabular}}{{{'l' * len(text_table.labels)}{'r' * len(text_table.headings)}}}",
         "\\toprule",
-        *_head(made),
+        *_header_lines(text_table),
         "\\midrule",
-        *_body(made, bool(table.layout.merged)),
+        *_body_lines(text_table, bool(table.layout.merged)),
         "\\bottomrule",
         "\\end{tabular}}",
         "\\\\[1ex]",
         "\\begin{minipage}{\\linewidth}\\footnotesize\\raggedright",
-        *(tex(line) + "\\par" for line in footer(table)),
+        *(escape_latex(line) + "\\par" for line in footer_lines(table)),
         "\\end{minipage}",
         *(["\\end{minipage}}"] if wide else []),
         "\\end{table}",
@@ -49,42 +49,47 @@ def render_latex(table: Table) -> str:
     return "\n".join(lines)
 
 
-def _head(made: Grid) -> Iterator[str]:
+def _header_lines(text_table: TextTable) -> Iterator[str]:
     """Yield a line for each header row of the table.
 
     Neighbouring columns share a heading if they have the same heading in this row and in all rows above it. In all
     header rows but the last, a line is drawn below each heading.
     """
-    labels, levels = len(made.labels), len(made.headings[0])
+    labels, levels = len(text_table.labels), len(text_table.headings[0])
     for level in range(levels - 1):
         parts, rules, first = [""] * labels, [], labels + 1
-        for headings, columns in groupby(made.headings, key=lambda headings: headings[: level + 1]):
+        for headings, columns in groupby(text_table.headings, key=lambda headings: headings[: level + 1]):
             span = len(list(columns))
-            parts.append(f"\\multicolumn{{{span}}}{{c}}{{{tex(headings[-1])}}}")
+            parts.append(f"\\multicolumn{{{span}}}{{c}}{{{escape_latex(headings[-1])}}}")
             rules.append(f"\\cmidrule(lr){{{first}-{first + span - 1}}}")
             first += span
         yield " & ".join(parts) + " \\\\"
         yield "".join(rules)
-    yield " & ".join(tex(text) for text in (*made.labels, *(headings[-1] for headings in made.headings))) + " \\\\"
+    yield (
+        " & ".join(
+            escape_latex(text) for text in (*text_table.labels, *(headings[-1] for headings in text_table.headings))
+        )
+        + " \\\\"
+    )
 
 
-def _body(made: Grid, blocks: bool) -> Iterator[str]:
+def _body_lines(text_table: TextTable, separate_groups: bool) -> Iterator[str]:
     """Yield the rows; a label that applies to several rows is printed once, and lines separate such groups of rows."""
-    for number, row in enumerate(made.body):
-        if blocks and number and row[0].rows:
+    for number, row in enumerate(text_table.body):
+        if separate_groups and number and row[0].rows:
             yield "\\midrule"
-        yield " & ".join(_tex_cell(entry) for entry in row) + " \\\\"
+        yield " & ".join(_latex_cell(entry) for entry in row) + " \\\\"
 
 
-def _tex_cell(entry: Entry) -> str:
+def _latex_cell(entry: TextCell) -> str:
     """Return the text of a cell; a mark such as † takes no space, so that the numbers of a column stay aligned."""
-    text = tex(entry.text) if entry.rows else ""
-    if entry.text[-2:-1] == " " and entry.text[-1] in (COLLAPSED, DIVERGED, NOT_FINITE, UNRECORDED):
-        text = f"{tex(entry.text[:-2])}\\rlap{{ {tex(entry.text[-1])}}}"
+    text = escape_latex(entry.text) if entry.rows else ""
+    if entry.text[-2:-1] == " " and entry.text[-1] in (COLLAPSED_MARK, DIVERGED_MARK, NOT_FINITE_MARK, UNRECORDED_MARK):
+        text = f"{escape_latex(entry.text[:-2])}\\rlap{{ {escape_latex(entry.text[-1])}}}"
     return f"\\textbf{{{text}}}" if entry.bold else text
 
 
-_TEX = {
+_ESCAPES = {
     "\\": "\\textbackslash{}",
     "&": "\\&",
     "%": "\\%",
@@ -116,6 +121,6 @@ _TEX = {
 }
 
 
-def tex(text: str) -> str:
+def escape_latex(text: str) -> str:
     """Escape a text for LaTeX; a hyphen that begins a number becomes a minus sign."""
-    return "".join(_TEX.get(letter, letter) for letter in re.sub(r"(?<![\w.-])-(?=\d)", "\u2212", text))
+    return "".join(_ESCAPES.get(letter, letter) for letter in re.sub(r"(?<![\w.-])-(?=\d)", "\u2212", text))

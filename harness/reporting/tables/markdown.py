@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from harness.reporting.tables.footer import footer
+from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.text_table import Entry, grid
+from harness.reporting.tables.text_table import TextCell, build_text_table
 
 
 def render_markdown(table: Table) -> str:
-    made = grid(table)
-    header = [*made.labels, *(", ".join(headings) for headings in made.headings)]
-    rows = [[_plain(cell) for cell in header], *([_markdown_cell(entry) for entry in row] for row in made.body)]
+    text_table = build_text_table(table)
+    header = [*text_table.labels, *(", ".join(headings) for headings in text_table.headings)]
+    rows = [[_escape(cell) for cell in header], *([_markdown_cell(entry) for entry in row] for row in text_table.body)]
     widths = [max(len(row[i]) for row in rows) for i in range(len(header))]
     lines = ["| " + " | ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)) + " |" for row in rows]
     lines.insert(1, "| " + " | ".join("-" * width for width in widths) + " |")
     title = f"**{table.layout.title}.** {table.caption}"
-    return "\n".join([title, "", *lines, "", *(f"{line}  " for line in footer(table)), ""])
+    return "\n".join([title, "", *lines, "", *(f"{line}  " for line in footer_lines(table)), ""])
 
 
-def _markdown_cell(entry: Entry) -> str:
-    text = _plain(entry.text) if entry.rows else ""
+def _markdown_cell(entry: TextCell) -> str:
+    text = _escape(entry.text) if entry.rows else ""
     return f"**{text}**" if entry.bold else text
 
 
-def _plain(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("|", "\\|")

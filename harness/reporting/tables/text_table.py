@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from harness.reporting.layouts.table_layout import cells_of
+from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.bold import best_numbers
-from harness.reporting.tables.number_text import ours_text, paper_text
-from harness.reporting.tables.row_labels import labels
-from harness.reporting.tables.table import Table, heading, rows_of, sides
+from harness.reporting.tables.number_text import format_our_number, format_paper_number
+from harness.reporting.tables.row_labels import format_row_labels
+from harness.reporting.tables.table import Table, column_headings, column_sides, visible_rows
 
 
 @dataclass(frozen=True)
-class Entry:
+class TextCell:
     """The text of one cell.
 
     `rows` is the number of rows that the cell spans, or 0 if a cell above it spans this row too.
@@ -25,7 +25,7 @@ class Entry:
 
 
 @dataclass(frozen=True)
-class Grid:
+class TextTable:
     """A table arranged in rows and columns of text.
 
     Attributes:
@@ -37,37 +37,39 @@ class Grid:
 
     labels: tuple[str, ...]
     headings: tuple[tuple[str, ...], ...]
-    body: tuple[tuple[Entry, ...], ...]
+    body: tuple[tuple[TextCell, ...], ...]
 
 
-def grid(table: Table) -> Grid:
+def build_text_table(table: Table) -> TextTable:
     layout, best = table.layout, best_numbers(table)
-    columns = [(leaf, side) for leaf in layout.leaves() for side in sides(table, leaf)]
+    columns = [(column, side) for column in layout.number_columns() for side in column_sides(table, column)]
     body = []
-    for row in rows_of(table):
-        entries = [Entry(text) for text in labels(table, row)]
-        for leaf, side in columns:
-            number = table.numbers.get((cells_of(row).get(leaf.group, ""), leaf.metric))
-            text = "" if number is None else ours_text(number) if side == "ours" else paper_text(number)
+    for row in visible_rows(table):
+        entries = [TextCell(text) for text in format_row_labels(table, row)]
+        for column, side in columns:
+            number = table.numbers.get((cells_by_group(row).get(column.group, ""), column.metric))
+            text = (
+                "" if number is None else format_our_number(number) if side == "ours" else format_paper_number(number)
+            )
             bold = number is not None and (number.cell, number.metric, side) in best
-            entries.append(Entry(text, bold))
+            entries.append(TextCell(text, bold))
         body.append(entries)
     for place in reversed([list(layout.columns).index(name) for name in layout.merged]):
-        _merge(body, place)
-    headings = tuple(heading(table, leaf, side) for leaf, side in columns)
-    return Grid(tuple(layout.columns.values()), headings, tuple(map(tuple, body)))
+        _merge_equal_labels(body, place)
+    headings = tuple(column_headings(table, column, side) for column, side in columns)
+    return TextTable(tuple(layout.columns.values()), headings, tuple(map(tuple, body)))
 
 
-def _merge(body: list[list[Entry]], place: int) -> None:
+def _merge_equal_labels(body: list[list[TextCell]], column: int) -> None:
     """Merge neighbouring cells in a column if their rows have equal texts up to and including this column."""
     first = 0
-    for at in range(1, len(body) + 1):
-        if at < len(body) and _texts(body[at], place) == _texts(body[first], place):
-            body[at][place] = replace(body[at][place], rows=0)
+    for row in range(1, len(body) + 1):
+        if row < len(body) and _texts(body[row], column) == _texts(body[first], column):
+            body[row][column] = replace(body[row][column], rows=0)
             continue
-        body[first][place] = replace(body[first][place], rows=at - first)
-        first = at
+        body[first][column] = replace(body[first][column], rows=row - first)
+        first = row
 
 
-def _texts(row: Sequence[Entry], place: int) -> list[str]:
-    return [entry.text for entry in row[: place + 1]]
+def _texts(row: Sequence[TextCell], column: int) -> list[str]:
+    return [entry.text for entry in row[: column + 1]]

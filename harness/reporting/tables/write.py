@@ -6,12 +6,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.core.file_io import write_whole
-from harness.reporting.tables.csv import render_agreement, render_csv
+from harness.reporting.tables.csv import render_agreement_csv, render_csv
 from harness.reporting.tables.latex import render_latex
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
 
-FORMS: dict[str, Callable[[Table], str]] = {"csv": render_csv, "md": render_markdown, "tex": render_latex}
+RENDERERS: dict[str, Callable[[Table], str]] = {"csv": render_csv, "md": render_markdown, "tex": render_latex}
 
 
 def write_table(table: Table, folder: Path) -> list[Path]:
@@ -21,12 +21,12 @@ def write_table(table: Table, folder: Path) -> list[Path]:
     """
     written = []
     agreement = folder / f"{table.layout.name}.agreement.csv"
-    if table.agreements or any(table.claims):
-        write_whole(agreement, render_agreement(table).encode())
+    if table.agreements or any(table.claim_counts):
+        write_whole(agreement, render_agreement_csv(table).encode())
         written.append(agreement)
     else:
         agreement.unlink(missing_ok=True)
-    for suffix, render in FORMS.items():
+    for suffix, render in RENDERERS.items():
         path = folder / f"{table.layout.name}.{suffix}"
         write_whole(path, render(table).encode())
         written.append(path)

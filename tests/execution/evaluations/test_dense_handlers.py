@@ -15,8 +15,8 @@ from harness.execution.run import execute
 from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan, status
-from harness.reporting.layouts.table_layout import cells_of
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import CandidateSpec
 from harness.specs.depth import Depth
 from harness.specs.detection import Detection
@@ -39,9 +39,9 @@ def ended(runs: Runs, place: RunContext, data: Path, spec: Detection | Depth | S
 
 def printed(table: str, cell: str) -> set[str]:
     """Return the metrics that a table prints for a cell."""
-    layout = read_layout(table, declared_cells(table))
-    (group,) = (group for row in layout.rows for group, name in cells_of(row).items() if name == cell)
-    return set(layout.metrics_of(group))
+    layout = read_table_layout(table, declared_cells(table))
+    (group,) = (group for row in layout.rows for group, name in cells_by_group(row).items() if name == cell)
+    return set(layout.group_metrics(group))
 
 
 def check_tested_once(runs: Runs, record: Record, spec: Detection | Depth) -> None:

@@ -12,20 +12,20 @@ from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells
 from harness.core.errors import ConfigError
 from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.evidence import evidence_of
-from harness.reporting.layouts.table_layout import Layout
-from harness.reporting.layouts.table_yaml import layout_ids, read_layout
+from harness.reporting.claims.evidence import collect_evidence
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.build import build_table
 from tests.support import CHECKOUT
 
 CLAIMS = {claim.id: claim for claim in read_claims()}
 
 
-def layout_of(table: str) -> Layout:
-    return read_layout(table, declared_cells(table) if table in table_ids() else ())
+def layout_of(table: str) -> TableLayout:
+    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
 
 
-LAYOUTS = {table: layout_of(table) for table in layout_ids()}
+LAYOUTS = {table: layout_of(table) for table in table_layout_ids()}
 
 
 def test_there_are_claims_about_every_table() -> None:
@@ -40,7 +40,7 @@ def test_there_are_claims_about_every_table() -> None:
 
 def test_every_claim_refers_to_existing_cells() -> None:
     """Check that every claim refers to existing cells and metrics."""
-    printed = evidence_of(build_table(layout, None, {}, "imagenet") for layout in LAYOUTS.values())
+    printed = collect_evidence(build_table(layout, None, {}, "imagenet") for layout in LAYOUTS.values())
     for claim in CLAIMS.values():
         for cell, metric in claim.cells:
             table, _, name = cell.partition(":")

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.figures.agreement_figure import agreement_files, ranked
+from harness.reporting.figures.agreement_figure import rank_tables, render_agreement_figure
 from harness.reporting.page import render_page
-from harness.reporting.tables.agreement import agreements
+from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.csv import render_csv
-from harness.reporting.tables.footer import footer
+from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.table import Table
 from tests.support.sample_report import sample_report
 
@@ -21,12 +21,12 @@ REPORT = sample_report(tables=("5a", "5b", "6", "7", "12"))
 
 @pytest.fixture(scope="module")
 def tables() -> list[Table]:
-    return [replace(table, agreements=tuple(agreements(table.numbers.values()))) for table in REPORT.tables]
+    return [replace(table, agreements=tuple(measure_rank_agreement(table.numbers.values()))) for table in REPORT.tables]
 
 
 def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:
     """Check that the CSV file has exactly the numbers in percent that the tables' files have beside the paper's."""
-    drawn = agreement_files(tables)
+    drawn = render_agreement_figure(tables)
     assert set(drawn) == {"svg", "png", "csv"}
     points = list(csv.DictReader(drawn["csv"].decode().splitlines()))
     told = [row for table in tables for row in csv.DictReader(render_csv(table).splitlines())]
@@ -44,26 +44,26 @@ def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:
         number.cell for table in tables if table.layout.table == "5b" for number in table.numbers.values()
         if number.collapsed and number.ours is not None
     }  # fmt: skip
-    assert agreement_files(tables) == drawn, "equal numbers must give identical files"
+    assert render_agreement_figure(tables) == drawn, "equal numbers must give identical files"
 
 
 def test_tables_are_ranked_by_their_rank_correlation(tables: list[Table]) -> None:
     """Check that the table with the highest tau-b is first, and those without one are last."""
-    order = [table.layout.table for table in ranked(tables)]
+    order = [table.layout.table for table in rank_tables(tables)]
     known = {table.layout.table: table.agreements[0].kendall.value for table in tables if table.agreements}
     assert order[: len(known)] == sorted(known, key=known.__getitem__, reverse=True)
     assert order[len(known) :] == ["12"]
-    assert not agreement_files([table for table in tables if table.layout.table in ("6", "10")])
+    assert not render_agreement_figure([table for table in tables if table.layout.table in ("6", "10")])
 
 
 def test_tables_used_for_tuning_are_marked_and_ranked_apart(tables: list[Table]) -> None:
     """Check that the best table moves to the end and gets a note if the profile was tuned on it."""
-    best, *others = (table.layout.table for table in ranked(tables))
-    tuned = ranked(replace(table, tuned_on=(best,)) for table in tables)
+    best, *others = (table.layout.table for table in rank_tables(tables))
+    tuned = rank_tables(replace(table, tuned_on=(best,)) for table in tables)
     assert [table.layout.table for table in tuned] == [*others, best]
-    assert [one.layout.table for one in tuned if "tuned on this table" in " ".join(footer(one))] == [best]
-    assert agreement_files(tuned)["svg"] != agreement_files(tables)["svg"]
-    assert "The settings of this profile are untuned." in footer(replace(tables[0], tuned_on=()))
+    assert [one.layout.table for one in tuned if "tuned on this table" in " ".join(footer_lines(one))] == [best]
+    assert render_agreement_figure(tuned)["svg"] != render_agreement_figure(tables)["svg"]
+    assert "The settings of this profile are untuned." in footer_lines(replace(tables[0], tuned_on=()))
 
 
 def test_the_page_shows_the_figure(tmp_path: Path) -> None:

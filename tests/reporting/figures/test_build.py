@@ -12,10 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.config.declarations import read_table
-from harness.reporting.figures.build import picture
-from harness.reporting.figures.csv import long_form
-from harness.reporting.figures.figure_data import Of, Picture, Trace
-from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
+from harness.reporting.figures.build import build_figure
+from harness.reporting.figures.csv import render_figure_csv
+from harness.reporting.figures.figure_data import FigureData, Trace
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
+from harness.reporting.tables.table import Side
 from tests.support.generated_results import curve_rule, figure_inputs, rule
 
 TOP1 = "linear_imagenet.top1"
@@ -57,19 +58,19 @@ PAPER = {
 }
 
 
-def _picture(figure: str, **chosen: object) -> Picture:
-    return picture(read_figure(figure)[0], *figure_inputs([figure], **chosen))  # type: ignore[arg-type]
+def _picture(figure: str, **chosen: object) -> FigureData:
+    return build_figure(read_figure_layout(figure)[0], *figure_inputs([figure], **chosen))  # type: ignore[arg-type]
 
 
-def _traces(shown: Picture, of: Of, form: str = "points", panel: int = 0) -> dict[str, Trace]:
-    return {t.series: t for t in shown.panels[panel].traces if (t.of, t.form) == (of, form)}
+def _traces(shown: FigureData, of: Side, form: str = "points", panel: int = 0) -> dict[str, Trace]:
+    return {t.series: t for t in shown.panels[panel].traces if (t.side, t.form) == (of, form)}
 
 
 @pytest.mark.parametrize("figure", PAPER)
 def test_the_paper_s_points_are_those_of_its_tables(figure: str) -> None:
     """Check that the paper's points in a figure have the values that the paper's tables print."""
     drawn = _traces(_picture(figure), "paper")
-    assert {name: [(mark.x, pytest.approx(mark.y)) for mark in trace.marks] for name, trace in drawn.items()} == {
+    assert {name: [(mark.x, pytest.approx(mark.y)) for mark in trace.points] for name, trace in drawn.items()} == {
         name: [(x, pytest.approx(y, abs=1e-9)) for x, y in points] for name, points in PAPER[figure].items()
     }
 
@@ -80,7 +81,7 @@ def test_the_numbers_of_parameters_are_those_of_table_9(figure: str) -> None:
     tables, _ = figure_inputs([figure])
     rows = tables["9"].layout.rows
     printed = {cell: row["weights"] for row in rows for cell in dict(row["cells"]).values()}  # type: ignore[arg-type]
-    asked = [dot for series in read_figure(figure)[0].panels[0].series for dot in series.points]
+    asked = [dot for series in read_figure_layout(figure)[0].panels[0].series for dot in series.points]
     seen = [(f"{dot.x:g}M", printed[dot.cell]) for dot in asked if dot.cell in printed]
     assert len(seen) == {"1": 8, "6": 27}[figure]
     assert all(ours == table for ours, table in seen)
@@ -90,7 +91,7 @@ def test_differences_are_to_the_same_method() -> None:
     """Check that Figure 3a shows each result minus the result of the same method at batch size 4096."""
     drawn = _traces(_picture("3a"), "ours")
     for series, method in (("BYOL", "byol"), ("SimCLR (repro)", "simclr")):
-        for mark in drawn[series].marks:
+        for mark in drawn[series].points:
             at, base = ([rule(f"{method}_{b:g}", TOP1, s) for s in range(3)] for b in (mark.x, 4096))
             assert mark.y == pytest.approx(sum(at) / 3 - sum(base) / 3, abs=1e-9)
             assert mark.low is not None
@@ -107,15 +108,15 @@ _INPUTS = figure_inputs(["3a"])
 def test_a_constant_does_not_change_the_differences(shift: float, numbers: list[float]) -> None:
     """Check that adding a constant to all numbers of Table 16 does not change the differences in Figure 3a."""
     tables, curves = _INPUTS
-    figure = read_figure("3a")[0]
+    figure = read_figure_layout("3a")[0]
     cells = [dot.cell for series in figure.panels[0].series for dot in series.points]
     drawn = []
     for added in (0.0, shift):
         given = dict(tables["16"].numbers)
         for cell, value in zip(cells, numbers, strict=True):
             given[str(cell), TOP1] = replace(given[str(cell), TOP1], ours=value + added, half_range=None)
-        traces = _traces(picture(figure, {"16": replace(tables["16"], numbers=given)}, curves), "ours")
-        drawn.append([mark.y for trace in traces.values() for mark in trace.marks])
+        traces = _traces(build_figure(figure, {"16": replace(tables["16"], numbers=given)}, curves), "ours")
+        drawn.append([mark.y for trace in traces.values() for mark in trace.points])
     assert drawn[1] == pytest.approx(drawn[0], abs=1e-9)
     assert drawn[0][0] == drawn[0][6] == 0.0
 
@@ -124,8 +125,8 @@ def test_no_difference_is_drawn_without_its_baseline() -> None:
     """Check that Figure 3a shows no points for BYOL while BYOL's result at batch size 4096 is missing."""
     shown = _picture("3a", state=lambda cell, _: "pending" if cell == "byol_4096" else "done")
     drawn = _traces(shown, "ours")
-    assert all(mark.y is None for mark in drawn["BYOL"].marks)
-    assert all(mark.y is not None for mark in drawn["SimCLR (repro)"].marks)
+    assert all(mark.y is None for mark in drawn["BYOL"].points)
+    assert all(mark.y is not None for mark in drawn["SimCLR (repro)"].points)
     assert shown.footnotes[0] == "Ours: 6 of 12 points (missing: BYOL)."
 
 
@@ -134,7 +135,7 @@ def test_curves_show_the_reported_values() -> None:
     shown = _picture("7")
     for panel, name in enumerate(("representation_norm", "projection_norm")):
         for series, cell in (("Batch norm", "batch"), ("Layer norm", "layer"), ("No normalization", "none")):
-            marks = _traces(shown, "ours", "curve", panel)[series].marks
+            marks = _traces(shown, "ours", "curve", panel)[series].points
             for report, mark in enumerate(marks):
                 seeds = [curve_rule(cell, name, seed, report) for seed in range(3)]
                 assert (mark.y, mark.low, mark.high) == (pytest.approx(sum(seeds) / 3), min(seeds), max(seeds))
@@ -146,19 +147,21 @@ def test_the_paper_s_epochs_are_scaled_to_the_profile() -> None:
     """Check that the paper's curves are scaled to the epochs of the profile: epoch 100 of 300 becomes 13.3 of 40."""
     for profile, epochs in (("imagenet", 300.0), ("laptop", 40.0)):
         shown = _picture("7", profile=profile)
-        marks = _traces(shown, "paper", panel=1)["No normalization"].marks
+        marks = _traces(shown, "paper", panel=1)["No normalization"].points
         assert [(mark.x, mark.y) for mark in marks] == [(pytest.approx(epochs / 3), 3e6), (epochs, 3e6)]
-        assert shown.panels[1].panel.x.range == (0.0, epochs)
+        assert shown.panels[1].layout.x.range == (0.0, epochs)
 
 
 def test_curves_end_at_the_numbers_of_the_table() -> None:
     """Check that the curves of RAFT's Figure 5 end at the numbers of its Table 3, both for our runs and the paper's."""
     shown = _picture("raft5")
-    assert {mark.x for panel in shown.panels for t in panel.traces if t.form == "points" for mark in t.marks} == {300.0}
-    paper = {(i, n): t.marks[0].y for i in range(6) for n, t in _traces(shown, "paper", panel=i).items()}
+    assert {mark.x for panel in shown.panels for t in panel.traces if t.form == "points" for mark in t.points} == {
+        300.0
+    }
+    paper = {(i, n): t.points[0].y for i in range(6) for n, t in _traces(shown, "paper", panel=i).items()}
     assert (paper[0, "β = 1"], paper[1, "β = 100"], paper[2, "β = 0.1"]) == (1.35e-10, 0.0156, 8.22e-06)
     assert (paper[3, "β = 10"], paper[4, "β = 1"], paper[5, "β = 10"]) == (-0.88, -0.01, -2.15)
-    ours = _traces(shown, "ours", panel=5)["β = 10"].marks[0]
+    ours = _traces(shown, "ours", panel=5)["β = 10"].points[0]
     seeds = [rule("raft_lp_-10.0", "pretrain.uniform", seed) for seed in range(3)]
     assert ours.y == pytest.approx(sum(seeds) / 3)
 
@@ -167,7 +170,7 @@ def test_a_seed_that_finishes_before_the_others() -> None:
     """Check that the curve of a finished seed is drawn to its end while other seeds are running, with a footnote."""
     shown = _picture("7", state=lambda _cell, seed: "running" if seed else "done")
     traces = shown.panels[0].traces
-    assert [(t.series, t.form, len(t.marks)) for t in traces if t.series == "Batch norm"] == [
+    assert [(t.series, t.form, len(t.points)) for t in traces if t.series == "Batch norm"] == [
         ("Batch norm", "curve", 6),
         ("Batch norm", "beyond", 7),
     ]
@@ -184,21 +187,23 @@ def test_the_results_file_is_named() -> None:
     """Check that a figure made from a results file names the file."""
     tables, curves = figure_inputs(["3a"], "laptop")
     origin = "Our numbers come from theirs.json, written at commit 1234567."
-    shown = picture(read_figure("3a")[0], {name: replace(t, origin=origin) for name, t in tables.items()}, curves)
+    shown = build_figure(
+        read_figure_layout("3a")[0], {name: replace(t, origin=origin) for name, t in tables.items()}, curves
+    )
     assert shown.subtitle == f"{_picture('3a', profile='laptop').subtitle} {origin}"
 
 
 def test_a_footnote_names_numbers_that_no_run_recorded() -> None:
     """Check that a footnote names the cells whose results may have been changed in MLflow by hand."""
     tables, curves = figure_inputs(["1"])
-    cell = next(one for one in read_figure("1")[0].references() if one.metric == TOP1)
+    cell = next(one for one in read_figure_layout("1")[0].cell_references() if one.metric == TOP1)
     table = tables[cell.table]
     forged = replace(table.numbers[cell.cell, TOP1], unrecorded=1)
     told = "Found in MLflow, but nothing shows that a run recorded them: "
-    before = picture(read_figure("1")[0], tables, curves).footnotes
+    before = build_figure(read_figure_layout("1")[0], tables, curves).footnotes
     tables[cell.table] = replace(table, numbers={**table.numbers, (cell.cell, TOP1): forged})
-    after = picture(read_figure("1")[0], tables, curves).footnotes
-    assert set(after) - set(before) == {f"{told}{table.layout.names()[cell.cell]}."}
+    after = build_figure(read_figure_layout("1")[0], tables, curves).footnotes
+    assert set(after) - set(before) == {f"{told}{table.layout.cell_names()[cell.cell]}."}
 
 
 def test_footnotes_name_replaced_settings_and_equal_points() -> None:
@@ -214,14 +219,19 @@ def test_footnotes_name_replaced_settings_and_equal_points() -> None:
 def test_the_csv_has_a_row_for_each_mark(figure: str) -> None:
     """Check that the CSV file has a row for each drawn point, with the keys of its runs."""
     shown = _picture(figure, state=lambda _cell, seed: "done" if seed < 2 else "pending")
-    rows = list(csv.DictReader(io.StringIO(long_form(shown))))
-    marks = [(trace, mark) for panel in shown.panels for trace in panel.traces for mark in trace.marks]
+    rows = list(csv.DictReader(io.StringIO(render_figure_csv(shown))))
+    marks = [(trace, mark) for panel in shown.panels for trace in panel.traces for mark in trace.points]
     assert len(rows) == len(marks)
     for row, (trace, mark) in zip(rows, marks, strict=True):
-        assert (row["series"], row["of"], row["table"], row["cell"]) == (trace.series, trace.of, mark.table, mark.cell)
+        assert (row["series"], row["of"], row["table"], row["cell"]) == (
+            trace.series,
+            trace.side,
+            mark.table,
+            mark.cell,
+        )
         assert row["y"] == "" if mark.y is None else float(row["y"]) == pytest.approx(mark.y, rel=1e-11)
-        if trace.of == "ours" and mark.y is not None:
+        if trace.side == "ours" and mark.y is not None:
             assert re.fullmatch(r"([0-9a-f]{16} ?)+", row["run_keys"])
             assert mark.status == ("partial" if len(read_table(mark.table)[0].seeds) > 2 else "complete")
-        if trace.of == "paper":
+        if trace.side == "paper":
             assert row["run_keys"] == row["status"] == ""

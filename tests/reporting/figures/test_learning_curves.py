@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import expand
-from harness.reporting.figures.learning_curves import Curve, Curves
+from harness.reporting.figures.learning_curves import CurveReader, LearningCurve
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from tests.support.generated_results import Generated, curve_rule, done, steps
@@ -19,10 +19,10 @@ from tests.support.generated_results import Generated, curve_rule, done, steps
 LOSS = "pretrain.loss"
 
 
-def _of(state=done) -> tuple[Generated, Curves]:  # type: ignore[no-untyped-def]
+def _of(state=done) -> tuple[Generated, CurveReader]:  # type: ignore[no-untyped-def]
     expansions = [expand("20", "laptop")]
     results = Generated(expansions, state)
-    return results, Curves(results, expansions)
+    return results, CurveReader(results, expansions)
 
 
 def test_updates_are_drawn_at_their_epoch() -> None:
@@ -51,33 +51,33 @@ LINES = st.dictionaries(
 @given(lines=LINES)
 def test_the_mean_needs_all_seeds(lines: dict[int, tuple[tuple[float, float], ...]]) -> None:
     """Check that the mean is drawn only at epochs that all seeds have reported."""
-    curve = Curve(lines, dict.fromkeys(lines, "done"), {})
+    curve = LearningCurve(lines, dict.fromkeys(lines, "done"), {})
     wanted = {}
     for epoch in {epoch for line in lines.values() for epoch, _ in line}:
         seeds = [value for line in lines.values() for at, value in line if at == epoch]
         if len(seeds) == len(lines):
             wanted[epoch] = (fmean(seeds), min(seeds), max(seeds))
-    assert {one.epoch: (one.mean, one.low, one.high) for one in curve.spread()} == wanted
-    assert [one.epoch for one in curve.spread()] == sorted(wanted)
+    assert {one.epoch: (one.mean, one.low, one.high) for one in curve.epoch_summaries()} == wanted
+    assert [one.epoch for one in curve.epoch_summaries()] == sorted(wanted)
 
 
 @given(lines=LINES)
 def test_later_points_are_drawn_for_each_seed(lines: dict[int, tuple[tuple[float, float], ...]]) -> None:
     """Check that after the last epoch that all seeds have reported, each seed has its own curve."""
-    curve = Curve(lines, dict.fromkeys(lines, "done"), {})
-    common = [one.epoch for one in curve.spread()]
+    curve = LearningCurve(lines, dict.fromkeys(lines, "done"), {})
+    common = [one.epoch for one in curve.epoch_summaries()]
     for seed, line in lines.items():
         if not common or line[-1][0] > common[-1]:
-            assert curve.beyond()[seed] == tuple(point for point in line if not common or point[0] >= common[-1])
+            assert curve.seeds_ahead()[seed] == tuple(point for point in line if not common or point[0] >= common[-1])
         else:
-            assert seed not in curve.beyond()
+            assert seed not in curve.seeds_ahead()
 
 
 def test_a_single_seed_has_no_range() -> None:
     """Check that for a single seed, the range around the learning curve has no width."""
-    curve = Curve({0: ((1.0, 5.0), (2.0, 6.0))}, {0: "done"}, {0: "k"})
-    assert [(one.mean, one.low, one.high) for one in curve.spread()] == [(5.0, 5.0, 5.0), (6.0, 6.0, 6.0)]
-    assert not curve.beyond()
+    curve = LearningCurve({0: ((1.0, 5.0), (2.0, 6.0))}, {0: "done"}, {0: "k"})
+    assert [(one.mean, one.low, one.high) for one in curve.epoch_summaries()] == [(5.0, 5.0, 5.0), (6.0, 6.0, 6.0)]
+    assert not curve.seeds_ahead()
 
 
 def test_a_run_that_is_not_stored_is_not_drawn() -> None:
@@ -101,8 +101,8 @@ def test_points_that_are_not_finite_are_left_out(told: float) -> None:
 def test_untrained_rows_have_no_curve() -> None:
     """Check that curves are empty for untrained encoders, unknown tables and metrics that no run has reported."""
     expansion = expand("raft1", "laptop")
-    curves = Curves(Generated([expansion]), [expansion])
-    assert curves.curve("raft1", "rand_baseline", LOSS) == Curve({}, {}, {})
+    curves = CurveReader(Generated([expansion]), [expansion])
+    assert curves.curve("raft1", "rand_baseline", LOSS) == LearningCurve({}, {}, {})
     assert curves.epochs("raft1", "rand_baseline") is None
     assert curves.curve("20", "l2", LOSS).lines == {}
     assert curves.curve("raft1", "byol", "pretrain.unheard").lines == {}

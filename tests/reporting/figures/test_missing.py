@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from harness.reporting.figures.build import picture
-from harness.reporting.layouts.figure_yaml import read_figure
+from harness.reporting.figures.build import build_figure
+from harness.reporting.layouts.figure_yaml import read_figure_layout
 from tests.support.generated_results import State, figure_inputs
 
 
 def _said(figure: str, state: State) -> str:
-    return picture(read_figure(figure)[0], *figure_inputs([figure], state=state)).footnotes[0]
+    return build_figure(read_figure_layout(figure)[0], *figure_inputs([figure], state=state)).footnotes[0]
 
 
 def _when(*cells: str, seed: int | None = None, state: str = "pending") -> State:

@@ -17,29 +17,28 @@ from matplotlib.colors import to_rgb
 from matplotlib.figure import Figure
 from matplotlib.text import Text
 
-from harness.reporting.figures.build import picture
-from harness.reporting.figures.figure_data import Picture
-from harness.reporting.figures.paper_figure import _limits, draw, files
-from harness.reporting.figures.style import MARKERS, PALETTE, STYLE
-from harness.reporting.layouts.figure_layout import COLOURS, Axis
-from harness.reporting.layouts.figure_layout import MARKERS as MARKERS_ALLOWED
-from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
+from harness.reporting.figures.build import build_figure
+from harness.reporting.figures.figure_data import FigureData
+from harness.reporting.figures.paper_figure import _limits, draw_paper_figure, render_paper_figure
+from harness.reporting.figures.style import MARKERS, MATPLOTLIB_STYLE, PALETTE
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, AxisLayout
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from tests.support.generated_results import State, done, figure_inputs
 
 
-def _picture(figure: str, state: State = done, profile: str = "imagenet", like_paper: bool = True) -> Picture:
-    return picture(read_figure(figure)[0], *figure_inputs([figure], profile, state, like_paper))
+def _picture(figure: str, state: State = done, profile: str = "imagenet", like_paper: bool = True) -> FigureData:
+    return build_figure(read_figure_layout(figure)[0], *figure_inputs([figure], profile, state, like_paper))
 
 
-def _drawn(shown: Picture) -> Figure:
-    with mpl.style.context(["default", STYLE]):
-        figure = draw(shown)
+def _drawn(shown: FigureData) -> Figure:
+    with mpl.style.context(["default", MATPLOTLIB_STYLE]):
+        figure = draw_paper_figure(shown)
         figure.draw_without_rendering()  # places the texts of the legend, as saving does
     return figure
 
 
 @pytest.fixture(scope="module", params=figure_ids())
-def drawn(request: pytest.FixtureRequest) -> tuple[Picture, Figure]:
+def drawn(request: pytest.FixtureRequest) -> tuple[FigureData, Figure]:
     """Return each figure in turn, drawn with missing points, unfinished seeds and numbers far from the paper's."""
     states = {0: "done", 1: "running", 2: "pending"}
     shown = _picture(
@@ -48,15 +47,15 @@ def drawn(request: pytest.FixtureRequest) -> tuple[Picture, Figure]:
     return shown, _drawn(shown)
 
 
-def test_marks_have_the_coordinates_of_the_data(drawn: tuple[Picture, Figure]) -> None:
+def test_marks_have_the_coordinates_of_the_data(drawn: tuple[FigureData, Figure]) -> None:
     """Check that markers and curves in the figure have the coordinates of the data."""
     shown, figure = drawn
     for axes, panel in zip(figure.axes, shown.panels, strict=True):
         lines = [line for line in axes.get_lines() if not line.get_label().startswith("_")]
-        wanted = [trace for trace in panel.traces if trace.drawn and trace.form != "beyond"]
-        assert [line.get_label() for line in lines] == [f"{trace.series}, {trace.of}" for trace in wanted]
+        wanted = [trace for trace in panel.traces if trace.has_values and trace.form != "beyond"]
+        assert [line.get_label() for line in lines] == [f"{trace.series}, {trace.side}" for trace in wanted]
         for line, trace in zip(lines, wanted, strict=True):
-            data = [(mark.x, math.nan if mark.y is None else mark.y) for mark in trace.marks]
+            data = [(mark.x, math.nan if mark.y is None else mark.y) for mark in trace.points]
             np.testing.assert_array_equal(line.get_xydata(), data)
 
 
@@ -77,7 +76,7 @@ def test_bands_show_the_range_of_the_seeds() -> None:
     shown = _picture("7")
     trace = next(trace for trace in shown.panels[0].traces if trace.form == "curve")
     edges = _drawn(shown).axes[0].collections[0].get_paths()[0].vertices
-    for mark in trace.marks:
+    for mark in trace.points:
         at = edges[np.isclose(edges[:, 0], mark.x)][:, 1]
         assert (at.min(), at.max()) == (pytest.approx(mark.low), pytest.approx(mark.high))
     alone = _picture("7", lambda _cell, seed: "pending" if seed else "done")
@@ -111,8 +110,8 @@ BLIND = {
 
 def test_colours_can_be_distinguished_by_everyone() -> None:
     """Check that colours can be distinguished in greyscale and by colour-blind readers."""
-    assert len(PALETTE) == COLOURS
-    assert len(set(MARKERS)) == MARKERS_ALLOWED
+    assert len(PALETTE) == MAX_COLOURS
+    assert len(set(MARKERS)) == MAX_MARKERS
     for one, two in itertools.combinations([*PALETTE, "#ffffff"], 2):
         assert abs(_lightness(one) - _lightness(two)) > 18
         for matrix in BLIND.values():
@@ -136,7 +135,7 @@ def _texts(figure: Figure) -> list[Text]:
     return [text for text in (*figure.texts, *legend, *ticks) if text.get_text()]
 
 
-def test_no_text_overlaps_another(drawn: tuple[Picture, Figure]) -> None:
+def test_no_text_overlaps_another(drawn: tuple[FigureData, Figure]) -> None:
     """Check that no text overlaps another text or extends beyond the edge of the figure."""
     boxes = [(text.get_text(), text.get_window_extent()) for text in _texts(drawn[1])]
     page = drawn[1].bbox
@@ -158,7 +157,7 @@ ENDS = st.floats(0.001, 1e6)
 )
 def test_axes_include_all_numbers(scale: str, ends: tuple[float, float] | None, numbers: list[float]) -> None:
     """Check that axes include all numbers and the paper's range, and increase or decrease as in the paper."""
-    limits = _limits(Axis(title="", scale=scale, range=ends), numbers)  # type: ignore[arg-type]
+    limits = _limits(AxisLayout(title="", scale=scale, range=ends), numbers)  # type: ignore[arg-type]
     if limits is None:
         assert not numbers
         assert ends is None
@@ -173,15 +172,15 @@ def test_axes_include_all_numbers(scale: str, ends: tuple[float, float] | None, 
 def test_equal_numbers_give_equal_files() -> None:
     """Check that files contain no date, version or user settings, so that equal numbers give equal files."""
     shown = _picture("3a")
-    first = files(shown)
+    first = render_paper_figure(shown)
     with mpl.rc_context({"font.size": 20, "axes.facecolor": "red", "svg.hashsalt": "other", "figure.dpi": 50}):
-        assert files(shown) == first
+        assert render_paper_figure(shown) == first
     svg = first["svg"].decode()
     assert not re.search(r"<dc:|<metadata|\b20\d\d-\d\d|<text", svg)
     assert "http" not in re.sub(r'"http://www\.w3\.org/[^"]*"|"-//W3C[^"]*"\s*"[^"]*"', "", svg)
     assert _chunks(first["png"]) == {"IHDR", "pHYs", "IDAT", "IEND"}
     changed = replace(shown, subtitle="Ours: another profile.")
-    assert files(changed)["svg"] != first["svg"]
+    assert render_paper_figure(changed)["svg"] != first["svg"]
 
 
 def _chunks(png: bytes) -> set[str]:

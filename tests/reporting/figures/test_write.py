@@ -43,7 +43,7 @@ def test_a_failure_keeps_the_old_files(tmp_path: Path, monkeypatch: pytest.Monke
     def fail(_: object) -> dict[str, bytes]:
         raise RuntimeError("no canvas")
 
-    monkeypatch.setattr(harness.reporting.figures.paper_figure, "files", fail)
+    monkeypatch.setattr(harness.reporting.figures.paper_figure, "render_paper_figure", fail)
     with pytest.raises(RuntimeError, match="no canvas"):
         write_figure("3a", tables, curves, tmp_path)
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.figure_yaml import figure_ids, read_figure
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from harness.specs.metrics import METRICS
 
 GOOD = """figure: t
@@ -34,9 +34,9 @@ def told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.parametrize("figure", figure_ids())
 def test_every_figure_is_valid(figure: str) -> None:
     """Check that the YAML file of every figure is valid, with known metrics, a caption and a source."""
-    described, _ = read_figure(figure)
+    described, _ = read_figure_layout(figure)
     assert described.figure == figure
-    assert {asked.metric for asked in described.references()} <= {*METRICS, None}
+    assert {asked.metric for asked in described.cell_references()} <= {*METRICS, None}
     assert described.caption
     assert not described.caption.endswith(".")
     assert "Figure" in described.source
@@ -44,18 +44,18 @@ def test_every_figure_is_valid(figure: str) -> None:
 
 def test_a_label_looks_the_same_in_every_panel() -> None:
     """Check that a label has the same marker in all panels, and shares a colour only if the figure's file says so."""
-    looks = read_figure("5")[0].looks()
+    looks = read_figure_layout("5")[0].series_styles()
     assert [look.marker for look in looks.values()] == list(range(12))
     assert [look.colour for look in looks.values()] == [0] * 4 + [1] * 3 + [2] * 3 + [3] * 2
-    assert list(read_figure("raft5")[0].looks()) == ["β = 0.1", "β = 1", "β = 10", "β = 100"]
+    assert list(read_figure_layout("raft5")[0].series_styles()) == ["β = 0.1", "β = 1", "β = 10", "β = 100"]
 
 
 def test_which_cells_a_figure_needs(told: Path) -> None:
     """Check the list of tables and cells that a figure needs, including cells that serve as baselines."""
     told.write_text(GOOD.replace("points: [", "against: byol_4096, points: [{x: 9, table: 1a, cell: byol}, "))
-    described, _ = read_figure("t")
-    assert described.tables() == ("16", "1a")
-    assert [(a.table, a.cell) for a in described.references()] == [
+    described, _ = read_figure_layout("t")
+    assert described.table_ids() == ("16", "1a")
+    assert [(a.table, a.cell) for a in described.cell_references()] == [
         ("16", "byol_4096"),
         ("1a", "byol"),
         ("16", "byol_64"),
@@ -84,7 +84,7 @@ def test_mistakes_are_reported_with_their_line(told: Path, old: str, new: str, s
     assert old in GOOD
     told.write_text(GOOD.replace(old, new))
     with pytest.raises(ConfigError) as error:
-        read_figure("t")
+        read_figure_layout("t")
     assert said in str(error.value)
 
 
@@ -93,13 +93,13 @@ def test_too_many_colours_are_refused(told: Path) -> None:
     series = GOOD.splitlines()[-1]
     told.write_text(GOOD + "".join(f"{series.replace('One', f'More {n}')}\n" for n in range(4)))
     with pytest.raises(ConfigError, match="at most 12 labels in 4 colours can be told apart"):
-        read_figure("t")
+        read_figure_layout("t")
     told.write_text(GOOD.replace("One", "One, colour: c") + f"{series.replace('One', 'Two, colour: c')}\n")
-    assert [look.colour for look in read_figure("t")[0].looks().values()] == [0, 0]
+    assert [look.colour for look in read_figure_layout("t")[0].series_styles().values()] == [0, 0]
 
 
 def test_an_empty_panel_is_refused(told: Path) -> None:
     """Check that a panel without series or curves is refused."""
     told.write_text(GOOD.split("    series:", maxsplit=1)[0])
     with pytest.raises(ConfigError, match=r"panels\[0\]: must have either series or curves"):
-        read_figure("t")
+        read_figure_layout("t")

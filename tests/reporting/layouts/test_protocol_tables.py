@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from harness.config.expand import expand
-from harness.reporting.layouts.prepared_datasets import Prepared
-from harness.reporting.layouts.protocol_tables import described
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.prepared_datasets import PreparedDatasets
+from harness.reporting.layouts.protocol_tables import protocol_numbers
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
@@ -13,7 +13,7 @@ from harness.specs.pretraining import Pretrain
 
 def test_the_augmentations_are_those_of_table_6() -> None:
     """Check that the configured augmentations are those of the paper's Table 6."""
-    ours, paper = described("6", "imagenet", Prepared()), read_layout("6", ()).paper
+    ours, paper = protocol_numbers("6", "imagenet", PreparedDatasets()), read_table_layout("6", ()).paper
     assert {cell: {metric: ours[cell, metric] for metric in told} for cell, told in paper.items()} == {
         cell: {metric: number.mean for metric, number in told.items()} for cell, told in paper.items()
     }
@@ -22,12 +22,14 @@ def test_the_augmentations_are_those_of_table_6() -> None:
 def test_table_10_shows_only_prepared_datasets() -> None:
     """Check that Table 10 shows numbers of images only for datasets that are prepared on this machine."""
     counts = {("dtd", "split.train"): 1880.0, ("pets", "split.train"): 2941.0}
-    made = build_table(read_layout("10", ()), None, {}, "imagenet", Prepared(counts=counts))
+    made = build_table(read_table_layout("10", ()), None, {}, "imagenet", PreparedDatasets(counts=counts))
     numbers = {key: (number.ours, number.delta) for key, number in made.numbers.items() if number.ours is not None}
     assert numbers == {("dtd", "split.train"): (1880.0, 0.0), ("pets", "split.train"): (2941.0, 1.0)}
     assert made.numbers["dtd", "split.valid"].status == "pending"
     assert not made.stand_in
-    twins = build_table(read_layout("10", ()), None, {}, "laptop", Prepared(counts=counts, stand_ins=True))
+    twins = build_table(
+        read_table_layout("10", ()), None, {}, "laptop", PreparedDatasets(counts=counts, stand_ins=True)
+    )
     assert twins.stand_in
 
 
@@ -36,7 +38,7 @@ def test_table_6_shows_the_settings_of_the_baseline() -> None:
     (member,) = expand("5b", "imagenet", 1, "byol").members
     assert isinstance(member.subject, Pretrain)
     first, second = member.subject.data.views.first, member.subject.data.views.second
-    told = described("6", "imagenet", Prepared())
+    told = protocol_numbers("6", "imagenet", PreparedDatasets())
     assert (told["blur", "views.t"], told["blur", "views.t_prime"]) == (first.blur, second.blur) == (1.0, 0.1)
     assert (told["solarize", "views.t"], told["solarize", "views.t_prime"]) == (first.solarize, second.solarize)
 
@@ -44,16 +46,20 @@ def test_table_6_shows_the_settings_of_the_baseline() -> None:
 def test_table_10_names_the_metric_of_each_dataset() -> None:
     """Check that Table 10 names the metric with which each dataset is evaluated."""
     words = {"top1": "Top-1", "mean_per_class": "Mean per class", "map11": "11-point mAP / AP50", "miou": "Mean IoU"}
-    for row in read_layout("10", ()).rows:
+    for row in read_table_layout("10", ()).rows:
         assert words[DATASETS[str(row["cell"])].metric] == row["measure"]
 
 
 def test_tables_of_results_get_no_such_numbers() -> None:
     """Check that a table of results, unlike Tables 6 and 10, gets no numbers from settings or prepared datasets."""
-    assert described("5b", "imagenet", Prepared(counts={("byol", "split.train"): 1.0})) == {}
+    assert protocol_numbers("5b", "imagenet", PreparedDatasets(counts={("byol", "split.train"): 1.0})) == {}
 
 
 def test_table_6_shows_the_settings_of_the_laptop_profile() -> None:
     """Check that Table 6 shows the laptop profile's own settings, which never flip the images of digits."""
-    flips = {metric: value for (cell, metric), value in described("6", "laptop", Prepared()).items() if cell == "flip"}
+    flips = {
+        metric: value
+        for (cell, metric), value in protocol_numbers("6", "laptop", PreparedDatasets()).items()
+        if cell == "flip"
+    }
     assert flips == {"views.t": 0.0, "views.t_prime": 0.0}

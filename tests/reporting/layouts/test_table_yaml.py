@@ -9,8 +9,8 @@ import pytest
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import PaperNumber, cells_of
-from harness.reporting.layouts.table_yaml import layout_ids, read_layout
+from harness.reporting.layouts.table_layout import PaperNumber, cells_by_group
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from tests.support import copy_declarations
 
 TOP1 = "linear_imagenet.top1"
@@ -30,7 +30,7 @@ PAPER_5B = [
 
 def test_the_numbers_of_table_5b() -> None:
     """Check the rows and numbers of Table 5b against the paper."""
-    layout = read_layout("5b", declared_cells("5b"))
+    layout = read_table_layout("5b", declared_cells("5b"))
     rows: list[object] = [
         (row.get("label"), row["predictor"], row["target"], row["beta"], layout.paper[str(row["cell"])][TOP1].mean)
         for row in layout.rows
@@ -44,7 +44,7 @@ def test_the_labels_of_a_row_match_its_objective() -> None:
     from harness.config.expand import expand  # noqa: PLC0415
     from harness.specs.pretraining import Pretrain  # noqa: PLC0415
 
-    layout = read_layout("5b", declared_cells("5b"))
+    layout = read_table_layout("5b", declared_cells("5b"))
     rows = {row["cell"]: row for row in layout.rows}
     for member in expand("5b", "imagenet", 1).members:
         assert isinstance(member.subject, Pretrain)
@@ -64,19 +64,19 @@ TABLES = """1a 1b 2a 2b 3 4a 4b 5a 5b 6 7 8 9 10 11 12 13 14a 14b 15a 15b 16 17 
 
 def test_every_table_has_a_layout() -> None:
     """Check that every table that can be trained has a layout, and that no table of the papers is missing."""
-    assert layout_ids() == TABLES.split()
-    assert set(table_ids()) <= set(layout_ids())
+    assert table_layout_ids() == TABLES.split()
+    assert set(table_ids()) <= set(table_layout_ids())
 
 
-@pytest.mark.parametrize("table", layout_ids())
+@pytest.mark.parametrize("table", table_layout_ids())
 def test_declarations_and_layouts_agree(table: str) -> None:
     """Check that each cell of a table layout is declared in experiments/tables/, or marked as quoted from a paper."""
     declared = declared_cells(table) if table in table_ids() else ()
-    layout = read_layout(table, declared)
-    shown = [cell for row in layout.rows for cell in cells_of(row).values()]
+    layout = read_table_layout(table, declared)
+    shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
     assert len(set(shown)) == len(shown)
     assert set(declared) <= set(shown)
-    assert {leaf.group for leaf in layout.leaves()} == set(layout.groups or {"": None})
+    assert {leaf.group for leaf in layout.number_columns()} == set(layout.groups or {"": None})
     assert layout.source.startswith(("Grill et al. 2020", "Shi et al. 2020"))
 
 
@@ -104,7 +104,7 @@ SUMS = {
 def test_the_papers_numbers_add_up(table: str) -> None:
     """Check how many of the paper's numbers each table layout contains, and their sum, to find typing errors."""
     cells = declared_cells(table) if table in table_ids() else ()
-    numbers = [number for told in read_layout(table, cells).paper.values() for number in told.values()]
+    numbers = [number for told in read_table_layout(table, cells).paper.values() for number in told.values()]
     assert (len(numbers), round(sum(number.mean for number in numbers), 3)) == SUMS[table]
     assert not any(number.half_range for number in numbers)
 
@@ -113,7 +113,7 @@ def test_repeated_numbers_are_equal() -> None:
     """Check that numbers that the paper prints in two tables are equal in both layouts."""
     named = ("1a", "1b", "4a", "4b", "7", "9", "11", "12")
     cells = {table: declared_cells(table) if table in table_ids() else () for table in named}
-    numbers = {table: read_layout(table, cells[table]).paper for table in named}
+    numbers = {table: read_table_layout(table, cells[table]).paper for table in named}
     for short, long in (("4a", "11"), ("4b", "12")):
         assert numbers[short].items() <= numbers[long].items()
     for table, cell, nine, seven in (
@@ -179,7 +179,7 @@ def test_mistakes_in_a_layout(
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
     with pytest.raises(ConfigError) as caught:
-        read_layout("5b", declared_cells("5b"))
+        read_table_layout("5b", declared_cells("5b"))
     assert str(caught.value).startswith(f"tables/table5b.yaml:{line}: ")
     assert problem in str(caught.value)
 
@@ -211,6 +211,6 @@ def test_mistakes_in_a_layout_with_groups(
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
     with pytest.raises(ConfigError) as caught:
-        read_layout("16", declared_cells("16"))
+        read_table_layout("16", declared_cells("16"))
     assert str(caught.value).startswith(f"tables/table16.yaml:{line}: ")
     assert problem in str(caught.value)

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 
 from harness.config.expand import declared_cells, expand
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.layouts.table_yaml import layout_ids, read_layout
-from harness.reporting.tables.aggregate import aggregate
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.tables.aggregate import aggregate_seeds
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import SeedResult, collect
-from harness.reporting.tables.footer import footer
-from harness.reporting.tables.number_text import ours_text
+from harness.reporting.tables.collect import SeedResult, collect_results
+from harness.reporting.tables.footer import footer_lines
+from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 from harness.tracking.store import MemoryStore, Stored
 
@@ -36,7 +36,7 @@ def _seed(subject: str | None, evaluation: str | None, value: float | None = Non
 
 def test_mean_and_half_range() -> None:
     """Check the paper's convention: mean of the seeds, and half the difference between largest and smallest."""
-    number = aggregate(
+    number = aggregate_seeds(
         "c", TOP1, [_seed("done", "done", v, s) for s, v in enumerate((70.0, 71.0, 70.2))], PaperNumber(mean=70.9)
     )
     assert number.ours == pytest.approx(70.4)
@@ -48,7 +48,7 @@ def test_mean_and_half_range() -> None:
 
 def test_a_single_seed_has_no_half_range() -> None:
     """Check that half the range of the seeds is undefined for a single seed, instead of 0."""
-    number = aggregate("c", TOP1, [_seed("done", "done", 70.0)], None)
+    number = aggregate_seeds("c", TOP1, [_seed("done", "done", 70.0)], None)
     assert (number.ours, number.half_range, number.delta, number.status) == (70.0, None, None, "complete")
 
 
@@ -74,7 +74,7 @@ def test_status(seeds: list[tuple[str | None, str | None]], status: str, finishe
     Unfinished and failed seeds are left out of a cell's mean. A diverged seed counts with the accuracy of random
     guessing, which is 50 % for two classes.
     """
-    number = aggregate(
+    number = aggregate_seeds(
         "c", TOP1, [_seed(s, e, 50.0 if e == "done" else None, n) for n, (s, e) in enumerate(seeds)], None
     )
     assert (number.status, number.seeds, number.seeds_required) == (status, finished, len(seeds))
@@ -83,16 +83,16 @@ def test_status(seeds: list[tuple[str | None, str | None]], status: str, finishe
 
 def test_the_result_of_a_failed_run_is_ignored() -> None:
     """Check that a result left by a failed run is ignored."""
-    assert aggregate("c", TOP1, [_seed("done", "failed", 50.0)], None).ours is None
+    assert aggregate_seeds("c", TOP1, [_seed("done", "failed", 50.0)], None).ours is None
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, None])
 def test_a_seed_without_a_finite_number_is_left_out(value: float | None) -> None:
     """Check that a seed without a finite number is left out of the mean and makes the cell `failed`."""
-    number = aggregate("c", TOP1, [_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
+    number = aggregate_seeds("c", TOP1, [_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
     assert (number.ours, number.half_range, number.values) == (70.5, 0.5, {0: 70.0, 2: 71.0})
     assert (number.status, number.seeds, number.seeds_required, number.not_finite) == ("failed", 2, 3, 1)
-    alone = aggregate("c", TOP1, [_seed("done", "done", value)], PaperNumber(mean=72.5))
+    alone = aggregate_seeds("c", TOP1, [_seed("done", "done", value)], PaperNumber(mean=72.5))
     assert (alone.ours, alone.half_range, alone.delta, alone.status, alone.not_finite) == (
         None,
         None,
@@ -109,7 +109,7 @@ VALUES = st.none() | st.floats(0, 100) | st.sampled_from([math.nan, math.inf, -m
 @given(st.lists(st.tuples(STATES, STATES, VALUES), min_size=1, max_size=6))
 def test_any_combination_of_seeds(told: list[tuple[str | None, str | None, float | None]]) -> None:
     """Check mean, range and status of any combination of seeds against a simple calculation."""
-    number = aggregate("c", TOP1, [_seed(s, e, v, n) for n, (s, e, v) in enumerate(told)], None)
+    number = aggregate_seeds("c", TOP1, [_seed(s, e, v, n) for n, (s, e, v) in enumerate(told)], None)
     counted, finished = {}, True
     for seed, (subject, evaluation, value) in enumerate(told):
         worst = next((state for state in (evaluation, subject) if state in ("failed", "diverged")), evaluation)
@@ -140,7 +140,7 @@ def test_only_cells_at_the_paper_s_scale_are_compared(table: Build) -> None:
 
 def test_every_printed_cell_has_a_number(example: Build) -> None:
     """Check that tables also have the cells that need no run, because they show a quoted number or a setting."""
-    for name in layout_ids():
+    for name in table_layout_ids():
         made = example(name, "partial")
         for cell, told in made.layout.paper.items():
             assert {metric: made.numbers[cell, metric].paper for metric in told} == told
@@ -152,7 +152,7 @@ def test_every_printed_cell_has_a_number(example: Build) -> None:
 
 def test_a_diverged_run_has_no_number_in_map() -> None:
     """Check that a diverged run counts as random guessing in columns of accuracy, but has no number in those of mAP."""
-    layout = read_layout("3", declared_cells("3"))
+    layout = read_table_layout("3", declared_cells("3"))
     for cell, metric, chance in (
         ("linear_byol_voc2007", "transfer.map11", None),
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
@@ -160,11 +160,11 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         expansion, store = expand("3", "imagenet", cell=cell), MemoryStore()
         subject = expansion.members[0].subject_key
         store.runs[subject] = Stored(subject, "r", "diverged", "")
-        made = build_table(layout, expansion, collect(expansion, store))
+        made = build_table(layout, expansion, collect_results(expansion, store))
         number = made.numbers[cell, metric]
         assert (number.ours, number.status, number.diverged) == (chance, "diverged", 1)
-        assert ours_text(number).endswith("‡")
-        assert any(line.startswith("‡ diverged") for line in footer(made))
+        assert format_our_number(number).endswith("‡")
+        assert any(line.startswith("‡ diverged") for line in footer_lines(made))
 
 
 def test_an_untrained_encoder_is_not_pending(example: Build) -> None:
@@ -181,7 +181,7 @@ def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     store = MemoryStore()
     for member in small.members:
         store.runs[member.evaluation_key] = Stored(member.evaluation_key, "r", "done", "", {TOP1: 50.0})
-    made = build_table(read_layout("5b", declared_cells("5b")), paper, collect(paper, store))
+    made = build_table(read_table_layout("5b", declared_cells("5b")), paper, collect_results(paper, store))
     assert {number.status for number in made.numbers.values()} == {"pending"}
 
 
@@ -191,7 +191,7 @@ def test_each_seed_gets_its_own_results() -> None:
     store = MemoryStore()
     wanted = expansion.members[3]
     store.runs[wanted.evaluation_key] = Stored(wanted.evaluation_key, "r", "done", "", {TOP1: 50.0})
-    cells = collect(expansion, store)
+    cells = collect_results(expansion, store)
     assert tuple(cells) == expansion.cells
     found = [(cell, one.seed) for cell, seeds in cells.items() for one in seeds if one.value(TOP1) is not None]
     assert found == [(wanted.cell, wanted.seed)]

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy import stats
 
-from harness.reporting.tables.agreement import agreements, correlations
+from harness.reporting.tables.agreement import measure_rank_agreement, rank_correlations
 from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
@@ -24,10 +24,10 @@ def test_coefficients_equal_scipys(one: list[int], other: list[int]) -> None:
     size = min(len(one), len(other))
     x, y = np.array(one[:size], float), np.array(other[:size], float)
     if len(set(x)) == 1 or len(set(y)) == 1:
-        assert np.isnan(correlations(x, y[None])).all()
+        assert np.isnan(rank_correlations(x, y[None])).all()
         return
     expected = stats.kendalltau(x, y).statistic, stats.spearmanr(x, y).statistic
-    assert correlations(x, y[None])[0] == pytest.approx(expected, abs=1e-12)
+    assert rank_correlations(x, y[None])[0] == pytest.approx(expected, abs=1e-12)
 
 
 # Linear top-1 of five methods after 100, 200, 400 and 800 epochs (Chen and He 2020, SimSiam, Table 4).
@@ -37,7 +37,7 @@ AFTER_800 = np.array([70.4, 72.2, 74.3, 71.8, 71.3])
 
 def test_published_results_of_short_and_long_trainings() -> None:
     """Check the rank correlations between published results after short and after long trainings."""
-    kendall, spearman = correlations(AFTER_800, EPOCHS).T
+    kendall, spearman = rank_correlations(AFTER_800, EPOCHS).T
     assert kendall == pytest.approx([-0.1195, 0.6, 0.8], abs=1e-4)
     assert spearman == pytest.approx([-0.1118, 0.7, 0.9], abs=1e-4)
 
@@ -45,7 +45,7 @@ def test_published_results_of_short_and_long_trainings() -> None:
 def test_random_orders() -> None:
     """Check that Kendall's tau of random orders of n rows has mean 0 and variance 2 (2n + 5) / (9n (n - 1))."""
     draw, rows = np.random.default_rng(1), 6
-    taus = correlations(np.arange(rows, dtype=float), draw.random((20_000, rows)))[:, 0]
+    taus = rank_correlations(np.arange(rows, dtype=float), draw.random((20_000, rows)))[:, 0]
     assert taus.mean() == pytest.approx(0, abs=0.01)
     assert taus.var() == pytest.approx(2 * (2 * rows + 5) / (9 * rows * (rows - 1)), rel=0.03)
 
@@ -63,7 +63,7 @@ LAPTOP = results(
 
 def test_collapsed_rows_are_left_out(table: Build) -> None:
     """Check that collapsed rows are left out of the correlation."""
-    (found,) = agreements(table("laptop", LAPTOP).numbers.values())
+    (found,) = measure_rank_agreement(table("laptop", LAPTOP).numbers.values())
     assert (found.metric, found.rows) == ("linear_imagenet.top1", 5)
     assert (found.kendall.value, found.spearman.value) == pytest.approx((-0.4, -0.6))
     assert (found.kendall.low, found.kendall.high) == pytest.approx((-0.4, -0.4)), "all seeds give the same order"
@@ -79,17 +79,25 @@ def test_rows_of_one_condition_count_once(table: Build, example: Build) -> None:
         equal = {(cell, metric): replace(made.numbers[cell, metric], condition=one.condition) for cell in cells}
         return replace(made, numbers={**made.numbers, **equal})
 
-    assert [one.rows for one in agreements(same("byol", "simclr").numbers.values())] == [4]
-    assert not list(agreements(same("byol", "simclr", "pred_ema_beta1").numbers.values()))
-    assert [one.rows for one in agreements(example("17", "complete", "laptop").numbers.values())] == [10, 10]
-    assert [one.rows for one in agreements(example("17", "complete", "imagenet").numbers.values())] == [28, 28]
+    assert [one.rows for one in measure_rank_agreement(same("byol", "simclr").numbers.values())] == [4]
+    assert not list(measure_rank_agreement(same("byol", "simclr", "pred_ema_beta1").numbers.values()))
+    assert [one.rows for one in measure_rank_agreement(example("17", "complete", "laptop").numbers.values())] == [
+        10,
+        10,
+    ]
+    assert [one.rows for one in measure_rank_agreement(example("17", "complete", "imagenet").numbers.values())] == [
+        28,
+        28,
+    ]
 
 
 def test_a_condition_counts_with_the_mean_of_its_rows(table: Build) -> None:
     """Check that rows whose settings have equal effects enter the correlation as one row, with their mean result."""
     made, metric = table("laptop", LAPTOP), "linear_imagenet.top1"
     simclr = replace(made.numbers["simclr", metric], condition=made.numbers["byol", metric].condition)
-    (found,) = agreements(replace(made, numbers={**made.numbers, ("simclr", metric): simclr}).numbers.values())
+    (found,) = measure_rank_agreement(
+        replace(made, numbers={**made.numbers, ("simclr", metric): simclr}).numbers.values()
+    )
     # 70.95 is the mean of the paper's 72.5 and 69.4, and 93.3 is the mean of our 91.1 and 95.5.
     expected = stats.kendalltau([70.95, 70.9, 70.7, 69.1], [93.3, 92.1, 96.1, 93.7]).statistic
     assert found.kendall.value == pytest.approx(expected)
@@ -98,9 +106,9 @@ def test_a_condition_counts_with_the_mean_of_its_rows(table: Build) -> None:
 def test_differences_between_seeds_widen_the_interval(table: Build) -> None:
     """Check that differences between seeds widen the interval of the correlation."""
     noisy = {**LAPTOP, "byol": ("91.1", "99.0", "95.0")}
-    (found,) = agreements(table("laptop", noisy).numbers.values())
+    (found,) = measure_rank_agreement(table("laptop", noisy).numbers.values())
     assert found.kendall.low is not None
     assert found.kendall.high is not None
     assert -1 <= found.kendall.low < found.kendall.value < found.kendall.high <= 1
-    (alone,) = agreements(table("laptop", LAPTOP, seeds=1).numbers.values())
+    (alone,) = measure_rank_agreement(table("laptop", LAPTOP, seeds=1).numbers.values())
     assert (alone.kendall.low, alone.spearman.high) == (None, None)

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from harness.reporting.layouts.table_layout import Bold
+from harness.reporting.layouts.table_layout import BoldRule
 from harness.reporting.tables.bold import best_numbers
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.text_table import grid
+from harness.reporting.tables.text_table import build_text_table
 
 Build = Callable[..., Table]
 
@@ -39,7 +39,7 @@ BOLD = {
 @pytest.mark.parametrize("table", BOLD)
 def test_the_best_numbers_of_the_paper_are_bold(example: Build, table: str) -> None:
     """Check that the best numbers of the paper are bold; for errors and losses, these are the smallest."""
-    printed = grid(example(table, "none"))
+    printed = build_text_table(example(table, "none"))
     assert sorted(entry.text for row in printed.body for entry in row if entry.bold) == sorted(BOLD[table])
 
 
@@ -52,4 +52,4 @@ def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> No
         unfinished = finished | {"byol": ("71.0", fate, "71.0")}
         assert not [1 for *_, side in best_numbers(table(results=unfinished)) if side == "ours"]
     plain = table(results=finished)
-    assert not best_numbers(replace(plain, layout=replace(plain.layout, bold=Bold(best=False))))
+    assert not best_numbers(replace(plain, layout=replace(plain.layout, bold=BoldRule(best=False))))

@@ -8,8 +8,8 @@ import pytest
 
 from harness.config.expand import expand
 from harness.config.members import Member
-from harness.reporting.provenance import provenance
-from harness.reporting.tables.collect import collect
+from harness.reporting.provenance import collect_provenance
+from harness.reporting.tables.collect import collect_results
 from harness.tracking.results import Live
 from harness.tracking.store import MemoryStore, Stored
 
@@ -51,7 +51,7 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 
     If a fine-tuning diverges, the cell stays `pending`, because another fine-tuning can still be selected.
     """
-    (result,) = collect(EIGHT, store(**states))["byol"]
+    (result,) = collect_results(EIGHT, store(**states))["byol"]
     assert result.state == state
     assert result.value("finetune.top1") == top1
 
@@ -59,7 +59,7 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
     results = store(subject="done", first="done")
-    said = provenance([], [EIGHT], Live(results, None), {})
+    said = collect_provenance([], [EIGHT], Live(results, None), {})
     assert set(said["runs"]) == set(member().keys) == set(EIGHT.runs())
     choice = said["runs"][member().evaluation_key]
     assert tuple(choice["candidates"]) == member().keys[1:3]

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.reporting.layouts.table_yaml import layout_ids
+from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.table import Table
 
@@ -83,7 +83,7 @@ def test_quoted_cells(example: Build) -> None:
     assert (ours["ours"], ours["paper"], ours["status"]) == ("", "74.3", "pending")
 
 
-@pytest.mark.parametrize("table", layout_ids())
+@pytest.mark.parametrize("table", table_layout_ids())
 def test_every_number_of_the_paper_has_a_row(example: Build, table: str) -> None:
     """Check that every number in the paper's table is also in the table's CSV."""
     made = example(table, "partial")

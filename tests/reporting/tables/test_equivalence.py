@@ -14,14 +14,14 @@ from scipy import stats
 
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.equivalence import (
-    HALF_RANGE_PRINTED,
-    MOST_SEEDS,
-    RANGE,
-    ROUNDING,
-    WIDEST_MARGIN,
+    EXPECTED_RANGE_OF_THREE,
+    MAX_MARGIN_POINTS,
+    MAX_SEEDS,
+    PAPER_MAX_HIDDEN_HALF_RANGE,
+    ROUNDING_VARIANCE,
     Verdict,
-    half_width,
-    verdict,
+    interval_half_width,
+    judge_equivalence,
 )
 
 DRAWS = 1500
@@ -30,11 +30,11 @@ points = st.floats(0, 100)
 seeds = st.lists(points, min_size=3, max_size=8)
 half_ranges = st.none() | st.floats(0.3, 10)
 papers = st.builds(PaperNumber, mean=points, half_range=half_ranges)
-margins = st.floats(0.05, WIDEST_MARGIN)
+margins = st.floats(0.05, MAX_MARGIN_POINTS)
 
 
 def judged(ours: Sequence[float], paper: PaperNumber, margin: float | None = None) -> Verdict:
-    found = verdict(ours, paper, margin)
+    found = judge_equivalence(ours, paper, margin)
     assert found is not None
     return found
 
@@ -42,7 +42,7 @@ def judged(ours: Sequence[float], paper: PaperNumber, margin: float | None = Non
 def printed(values: np.ndarray) -> PaperNumber:
     """Return the results of three runs in the paper's form: one decimal, and the half-range if it is above 0.25."""
     half_range = float(np.ptp(values)) / 2
-    shown = max(round(half_range, 1), 0.3) if half_range > HALF_RANGE_PRINTED else None
+    shown = max(round(half_range, 1), 0.3) if half_range > PAPER_MAX_HIDDEN_HALF_RANGE else None
     return PaperNumber(mean=round(float(values.mean()), 1), half_range=shown)
 
 
@@ -104,7 +104,7 @@ def test_at_most_5_percent_of_verdicts_are_wrong(
 
 def test_the_expected_range_of_three_runs() -> None:
     """Check that RANGE is the expected range of three numbers from a standard normal distribution, 3 / sqrt(pi)."""
-    assert pytest.approx(3 / math.sqrt(math.pi), abs=1e-4) == RANGE
+    assert pytest.approx(3 / math.sqrt(math.pi), abs=1e-4) == EXPECTED_RANGE_OF_THREE
 
 
 @pytest.mark.parametrize("count", [3, 5, 20])
@@ -115,11 +115,11 @@ def test_the_interval_equals_scipys(count: int) -> None:
     spread.
     """
     spread, half_range = 0.5, 0.4
-    of_paper = 2 * half_range / RANGE
+    of_paper = 2 * half_range / EXPECTED_RANGE_OF_THREE
     found = stats.ttest_ind_from_stats(71.0, spread, count, 70.0, of_paper, 3, equal_var=True)
-    half = stats.t.ppf(0.95, count + 1) * math.sqrt((1.0 / found.statistic) ** 2 + ROUNDING)
-    assert half_width(spread, count, half_range) == pytest.approx(half, rel=1e-9)
-    assert half_width(0.3, count, half_range) > stats.t.ppf(0.95, count + 1) * of_paper / math.sqrt(3)
+    half = stats.t.ppf(0.95, count + 1) * math.sqrt((1.0 / found.statistic) ** 2 + ROUNDING_VARIANCE)
+    assert interval_half_width(spread, count, half_range) == pytest.approx(half, rel=1e-9)
+    assert interval_half_width(0.3, count, half_range) > stats.t.ppf(0.95, count + 1) * of_paper / math.sqrt(3)
 
 
 def test_an_interval_calculated_by_hand() -> None:
@@ -158,7 +158,7 @@ def test_the_text_of_the_verdicts(ours: list[float], paper: PaperNumber, text: s
 @pytest.mark.parametrize("count", [0, 1, 2])
 def test_fewer_than_three_seeds_give_no_verdict(count: int) -> None:
     """Check that fewer than three seeds give no verdict."""
-    assert verdict([72.5] * count, PaperNumber(mean=72.5)) is None
+    assert judge_equivalence([72.5] * count, PaperNumber(mean=72.5)) is None
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_the_margin(half_range: float | None, margin: float) -> None:
 def test_invalid_margins_are_refused(margin: float) -> None:
     """Check that the margin of a verdict must be above 0 and at most 1."""
     with pytest.raises(ValueError, match="margin"):
-        verdict([70.0, 70.1, 70.2], PaperNumber(mean=70.0), margin)
+        judge_equivalence([70.0, 70.1, 70.2], PaperNumber(mean=70.0), margin)
 
 
 @given(seeds, papers, margins)
@@ -226,11 +226,11 @@ def test_the_number_of_further_seeds_is_the_smallest(
     assert stdev(with_moments(70.0 + difference, spread, count)) == pytest.approx(spread)
     if found.name != "underpowered":
         return
-    undecided = MOST_SEEDS if found.more_seeds is None else count + found.more_seeds - 1
+    undecided = MAX_SEEDS if found.more_seeds is None else count + found.more_seeds - 1
     for total, wanted in ((undecided, True), (undecided + 1, False)):
-        half = half_width(spread, total, half_range)
+        half = interval_half_width(spread, total, half_range)
         if (
-            total <= MOST_SEEDS and abs(abs(abs(difference) - found.margin) - half) > 1e-6
+            total <= MAX_SEEDS and abs(abs(abs(difference) - found.margin) - half) > 1e-6
         ):  # if the interval ends at the margin, rounding errors decide the verdict
             assert (name(total) == "underpowered") is wanted
 
@@ -250,7 +250,7 @@ def test_the_limit_of_50_seeds(spread: float, more_seeds: int | None) -> None:
 def test_a_very_large_result(wild: float, half_range: float | None) -> None:
     """Check that a result gets the right verdict even if its square exceeds the range of floats."""
     paper = PaperNumber(mean=72.5, half_range=half_range)
-    found, smaller = verdict([wild, 0.0, 0.0], paper), verdict([1e12, 0.0, 0.0], paper)
+    found, smaller = judge_equivalence([wild, 0.0, 0.0], paper), judge_equivalence([1e12, 0.0, 0.0], paper)
     assert found is not None
     assert smaller is not None
     assert (found.name, found.more_seeds) == (smaller.name, smaller.more_seeds)

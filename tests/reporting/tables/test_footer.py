@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable
 from dataclasses import replace
 
-from harness.reporting.tables.footer import footer
-from harness.reporting.tables.number_text import ours_text
+from harness.reporting.tables.footer import footer_lines
+from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
@@ -15,7 +15,7 @@ Build = Callable[..., Table]
 
 def test_unfinished_cells_are_listed(table: Build) -> None:
     """Check that unfinished cells are listed with their state and number of finished seeds."""
-    lines = footer(table())
+    lines = footer_lines(table())
     assert lines[-4:] == [
         "Partial, 2 of 3 seeds finished: no predictor, target network, β 1.",
         "Pending, 0 of 3 seeds finished: SimCLR.",
@@ -27,37 +27,37 @@ def test_unfinished_cells_are_listed(table: Build) -> None:
 
 def test_a_table_without_finished_cells(example: Build) -> None:
     """Check that one line summarises the state of many cells if all have the same state."""
-    assert footer(example("17", "none"))[-1] == "Pending, 0 of 3 seeds finished: every cell."
-    assert footer(example("3", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
-    assert footer(example("1a", "none"))[-1] == "Pending, 0 of 1 seeds finished: BYOL."
-    assert footer(example("13", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
-    assert footer(example("10", "none"))[-1] == "Data not prepared here: every cell."
-    assert not [line for line in footer(example("17", "complete")) if "finished" in line]
+    assert footer_lines(example("17", "none"))[-1] == "Pending, 0 of 3 seeds finished: every cell."
+    assert footer_lines(example("3", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
+    assert footer_lines(example("1a", "none"))[-1] == "Pending, 0 of 1 seeds finished: BYOL."
+    assert footer_lines(example("13", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
+    assert footer_lines(example("10", "none"))[-1] == "Data not prepared here: every cell."
+    assert not [line for line in footer_lines(example("17", "complete")) if "finished" in line]
 
 
 def test_the_state_of_a_single_metric(example: Build) -> None:
     """Check that if the metrics of a cell have different states, the text below the table lists each state."""
-    lines = footer(example("raft1", "partial"))
+    lines = footer_lines(example("raft1", "partial"))
     assert "Diverged, 3 of 3 seeds finished: BYOL-LP (Top-1); TanBYOL'-LP (Top-1)." in lines
     assert "Diverged, 2 of 3 seeds finished: BYOL-LP (Align, Uniform); TanBYOL'-LP (Align, Uniform)." in lines
 
 
 def test_stand_in_data_is_mentioned(table: Build) -> None:
     """Check that the text below a table mentions stand-in data."""
-    assert any("stand-in data" in line for line in footer(table("laptop")))
-    assert not any("stand-in" in line for line in footer(table("imagenet")))
+    assert any("stand-in data" in line for line in footer_lines(table("laptop")))
+    assert not any("stand-in" in line for line in footer_lines(table("imagenet")))
 
 
 def test_fewer_seeds_than_declared(table: Build) -> None:
     """Check that a table with fewer seeds than planned mentions this."""
-    lines = footer(table(seeds=1, cell="nopred_ema_beta1"))
+    lines = footer_lines(table(seeds=1, cell="nopred_ema_beta1"))
     assert [line for line in lines if "seeds" in line and "Paper" not in line] == ["Our numbers use 1 of 3 seeds."]
-    assert not any("Our numbers use" in line for line in footer(table()))
+    assert not any("Our numbers use" in line for line in footer_lines(table()))
 
 
 def test_only_some_cells_have_several_seeds(example: Build) -> None:
     """Check that if only some cells have several seeds, the text below the table names the metric of these cells."""
-    lines = footer(example("4a", "complete"))
+    lines = footer_lines(example("4a", "complete"))
     assert [line for line in lines if "seeds" in line] == [
         "Mean of 5 seeds (mIoU), ± half the range where that is above 0.25."
     ]
@@ -69,7 +69,7 @@ def test_metrics_are_listed_by_dataset(example: Build) -> None:
     assert (
         "Top-1: Food101, CIFAR10, CIFAR100, Birdsnap, SUN397, Cars, DTD; "
         "Mean per class: Aircraft, Pets, Caltech-101, Flowers; 11-point mAP: VOC2007."
-    ) in footer(example("3", "none"))
+    ) in footer_lines(example("3", "none"))
 
 
 def test_verdicts_are_listed_by_kind(table: Build) -> None:
@@ -80,7 +80,7 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
         "pred_ema_beta1": ("70.6", "70.9", "71.2"),
         "nopred_ema_beta1": ("70.7", "70.7", "pending"),
     }
-    lines = [line for line in footer(table(results=told)) if "compared with the paper" in line]
+    lines = [line for line in footer_lines(table(results=told)) if "compared with the paper" in line]
     assert lines[:2] == [
         "Equivalent, compared with the paper: BYOL.",
         "Different, compared with the paper: SimCLR (-9.3).",
@@ -89,7 +89,7 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
         r"Underpowered, compared with the paper: predictor, target network, β 1 \(\d+ more seeds?\)\.", lines[2]
     )
     assert len(lines) == 3
-    assert not [line for line in footer(table("laptop", told)) if "compared with the paper" in line]
+    assert not [line for line in footer_lines(table("laptop", told)) if "compared with the paper" in line]
 
 
 def test_a_number_that_no_run_recorded(table: Build) -> None:
@@ -97,23 +97,23 @@ def test_a_number_that_no_run_recorded(table: Build) -> None:
     made = table()
     cell = next(where for where, number in made.numbers.items() if number.status == "complete")
     forged = replace(made.numbers[cell], unrecorded=1)
-    lines = footer(replace(made, numbers={**made.numbers, cell: forged}))
+    lines = footer_lines(replace(made, numbers={**made.numbers, cell: forged}))
     assert [line[0] for line in lines if "nothing shows that a run recorded it" in line] == ["¶"]
-    assert ours_text(forged).endswith(" ¶ 1/3")
-    assert not any("¶" in line for line in footer(made))
+    assert format_our_number(forged).endswith(" ¶ 1/3")
+    assert not any("¶" in line for line in footer_lines(made))
 
 
 def test_claims_are_counted_even_if_all_are_undecided(table: Build) -> None:
     """Check that the text below a table says how many of the papers' claims about it hold, fail or are undecided."""
     told = "The papers' claims about this table: 0 hold, 0 fail, 4 undecided."
-    assert told in footer(replace(table(), claims=(0, 0, 4)))
-    assert not any("claims about this table" in line for line in footer(table()))
+    assert told in footer_lines(replace(table(), claim_counts=(0, 0, 4)))
+    assert not any("claims about this table" in line for line in footer_lines(table()))
 
 
 def test_cells_made_by_changed_code_are_listed(table: Build) -> None:
     """Check that the text below a table lists the cells whose runs used code that has changed since then."""
     made = table()
     told = "Computed, at least in part, by code that has changed since then: "
-    assert f"{told}BYOL; SimCLR." in footer(replace(made, changed=("byol", "simclr")))
-    assert f"{told}every cell." in footer(replace(made, changed=made.cells))
-    assert not any(line.startswith(told) for line in footer(made))
+    assert f"{told}BYOL; SimCLR." in footer_lines(replace(made, changed_code_cells=("byol", "simclr")))
+    assert f"{told}every cell." in footer_lines(replace(made, changed_code_cells=made.cells))
+    assert not any(line.startswith(told) for line in footer_lines(made))

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.layouts.table_yaml import layout_ids
-from harness.reporting.tables.latex import PACKAGES, render_latex, tex
+from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.tables.latex import LATEX_PACKAGES, escape_latex, render_latex
 from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
@@ -65,7 +65,7 @@ def _check(text: str) -> None:
         assert 1 <= int(first) <= int(last) <= len(columns)
 
 
-@pytest.mark.parametrize("table", layout_ids())
+@pytest.mark.parametrize("table", table_layout_ids())
 def test_every_table_is_valid(example: Build, table: str) -> None:
     """Check the LaTeX text of every table with the simple parser `_check`."""
     _check(render_latex(example(table, "partial")))
@@ -101,7 +101,7 @@ def test_numbers_stay_aligned(table: Build) -> None:
     """Check that numbers stay aligned if a mark such as † follows them, and that negative numbers have a minus sign."""
     text = render_latex(table("laptop"))
     assert "0.2\\rlap{ $\\dagger$} &" in text
-    assert tex("Table 5-a: -0.6 to -1, ResNet-50, --") == "Table 5-a: $-$0.6 to $-$1, ResNet-50, --"
+    assert escape_latex("Table 5-a: -0.6 to -1, ResNet-50, --") == "Table 5-a: $-$0.6 to $-$1, ResNet-50, --"
 
 
 def test_headings_span_their_columns(example: Build) -> None:
@@ -135,10 +135,10 @@ def test_only_wide_tables_are_rotated(example: Build) -> None:
 @pytest.mark.parametrize("state", ["none", "partial", "complete"])
 def test_all_tables_compile(example: Build, tmp_path: Path, state: str) -> None:
     """Check that all tables compile in one document without overfull boxes."""
-    tables = "\\clearpage\n".join(render_latex(example(table, state)) for table in layout_ids())
-    (tmp_path / "tables.tex").write_text(DOCUMENT % (PACKAGES, tables), encoding="ascii")
+    tables = "\\clearpage\n".join(render_latex(example(table, state)) for table in table_layout_ids())
+    (tmp_path / "tables.tex").write_text(DOCUMENT % (LATEX_PACKAGES, tables), encoding="ascii")
     command = ["pdflatex", "-interaction=nonstopmode", "-halt-on-error", "-no-shell-escape", "tables.tex"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stdout[-2000:]
     assert not [line for line in done.stdout.splitlines() if line.startswith("Overfull")]
-    assert f"({len(layout_ids())} pages" in done.stdout
+    assert f"({len(table_layout_ids())} pages" in done.stdout

@@ -11,9 +11,9 @@ import pytest
 
 from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.table_yaml import layout_ids, read_layout
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
 from harness.tracking.store import MemoryStore
@@ -46,7 +46,7 @@ def test_golden_files(example: Build, table: str, state: str) -> None:
 @pytest.mark.parametrize("state", ["none", "partial", "complete"])
 def test_every_row_has_as_many_cells_as_the_header(example: Build, state: str) -> None:
     """Check that all rows of a table have as many cells as its header."""
-    for table in layout_ids():
+    for table in table_layout_ids():
         lines = render_markdown(example(table, state if table in table_ids() else "none")).splitlines()
         rows = [line for line in lines if line.startswith("|")]
         assert len(rows) > 2, table
@@ -73,7 +73,9 @@ def test_a_table_of_one_cell(table: Build) -> None:
     lines = render_markdown(table(cell="nopred_ema_beta1")).splitlines()
     assert len([line for line in lines if line.startswith("|")]) == 3
     expansion = expand("16", "imagenet", 1, "byol_512")
-    one = build_table(read_layout("16", declared_cells("16")), expansion, collect(expansion, MemoryStore()))
+    one = build_table(
+        read_table_layout("16", declared_cells("16")), expansion, collect_results(expansion, MemoryStore())
+    )
     header, _, row = [line for line in render_markdown(one).splitlines() if line.startswith("|")]
     assert [cell.strip() for cell in header.strip("|").split("|")] == [
         *("Batch size", "Top-1, BYOL, ours", "Top-1, BYOL, paper", "Top-5, BYOL, ours", "Top-5, BYOL, paper")

@@ -8,7 +8,7 @@ import pytest
 
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.number_text import ours_text, paper_text
+from harness.reporting.tables.number_text import format_our_number, format_paper_number
 
 TOP1 = "linear_imagenet.top1"
 
@@ -38,11 +38,11 @@ def _number(ours: float | None, half: float | None = None, metric: str = TOP1, *
 )
 def test_the_text_of_our_numbers(number: CellNumber, text: str) -> None:
     """Check how our numbers are printed: their spread, their number of digits, and their marks."""
-    assert ours_text(number) == text
+    assert format_our_number(number) == text
 
 
 def test_the_text_of_the_paper_s_numbers() -> None:
     """Check how the paper's numbers are printed: with the paper's spread, or as a dash if there is no number."""
-    assert paper_text(_number(None, paper=PaperNumber(mean=18.8, half_range=0.7))) == "18.8 ± 0.7"
-    assert paper_text(_number(None, paper=PaperNumber(mean=72.5))) == "72.5"
-    assert paper_text(_number(None)) == "--"
+    assert format_paper_number(_number(None, paper=PaperNumber(mean=18.8, half_range=0.7))) == "18.8 ± 0.7"
+    assert format_paper_number(_number(None, paper=PaperNumber(mean=72.5))) == "72.5"
+    assert format_paper_number(_number(None)) == "--"

@@ -7,15 +7,15 @@ from collections.abc import Callable
 import pytest
 
 from harness.config.expand import declared_cells, expand
-from harness.reporting.layouts.figure_yaml import read_figure
-from harness.reporting.layouts.table_layout import cells_of
-from harness.reporting.layouts.table_yaml import read_layout
+from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect
-from harness.reporting.tables.footer import footer
-from harness.reporting.tables.replacements import telling
-from harness.reporting.tables.row_labels import labels
-from harness.reporting.tables.table import Table, rows_of
+from harness.reporting.tables.collect import collect_results
+from harness.reporting.tables.footer import footer_lines
+from harness.reporting.tables.replacements import notable_replacements
+from harness.reporting.tables.row_labels import format_row_labels
+from harness.reporting.tables.table import Table, visible_rows
 from harness.tracking.store import MemoryStore
 
 Build = Callable[..., Table]
@@ -28,43 +28,55 @@ def told(table: Table, cell: str) -> dict[str, tuple[object, object]]:
 def test_rows_with_a_replaced_encoder_are_marked() -> None:
     """Check that rows with a replaced encoder are marked, and that rows with the same run are listed."""
     expansion = expand("9", "laptop")
-    table = build_table(read_layout("9", declared_cells("9")), expansion, collect(expansion, MemoryStore()))
+    table = build_table(
+        read_table_layout("9", declared_cells("9")), expansion, collect_results(expansion, MemoryStore())
+    )
     assert told(table, "byol_152x3") == {"model.encoder": ("resnet152", "resnet_tiny"), "model.width": (3, 2)}
-    marked = [labels(table, row)[0] for row in rows_of(table) if "byol_152x3" in cells_of(row).values()]
+    marked = [
+        format_row_labels(table, row)[0] for row in visible_rows(table) if "byol_152x3" in cells_by_group(row).values()
+    ]
     assert marked
     assert all(label.endswith("◊") for label in marked)
-    assert any({"byol_50x3", "byol_152x3"} <= set(cells) for cells in table.one_run)
-    lines = footer(table)
+    assert any({"byol_50x3", "byol_152x3"} <= set(cells) for cells in table.same_run_cells)
+    lines = footer_lines(table)
     assert any(line.startswith("◊") and "model.encoder resnet_tiny" in line for line in lines)
     assert any(line.startswith("Same run at this profile: ") for line in lines)
 
 
 def test_a_setting_that_is_changed_in_all_rows(example: Build) -> None:
     """Check that a setting that the profile changes in all rows is reported once, for the whole table."""
-    assert example("5b", "none", "imagenet-node").scale_here == "schedule.statistics_batch 512"
-    assert not example("5b", "none", "imagenet").scale_here
+    assert example("5b", "none", "imagenet-node").scale_note == "schedule.statistics_batch 512"
+    assert not example("5b", "none", "imagenet").scale_note
 
 
 def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
     """Check that rows that differ only in augmentations without effect on greyscale images are listed together."""
     table = example("17", "none", "laptop")
-    byol = [tuple(cell.removeprefix("byol_") for cell in cells) for cells in table.one_condition if "byol" in cells[0]]
+    byol = [
+        tuple(cell.removeprefix("byol_") for cell in cells)
+        for cells in table.same_condition_cells
+        if "byol" in cells[0]
+    ]
     assert byol == [
         ("baseline", "remove_flip", "remove_blur", "remove_grayscale", "remove_blur_in_t_prime"),
         ("remove_color", "remove_color_jitter"),
         ("remove_solarize_in_t_prime", "remove_blur_and_solarize_in_t_prime", "crop_and_color_only"),
         ("crop_only", "crop_and_flip_only", "crop_and_blur_only"),
     ]
-    (line,) = [line for line in footer(table) if line.startswith("Same condition at this profile, in separate runs: ")]
+    (line,) = [
+        line for line in footer_lines(table) if line.startswith("Same condition at this profile, in separate runs: ")
+    ]
     assert "Remove color (jittering and grayscale), BYOL = Remove color jittering, BYOL; " in line
-    assert not example("17", "none", "imagenet").one_condition
+    assert not example("17", "none", "imagenet").same_condition_cells
 
 
 def test_cells_that_share_a_run_are_listed_once() -> None:
     """Check that cells that share a run are not listed again under "Same condition at this profile"."""
     expansion = expand("16", "laptop")
-    table = build_table(read_layout("16", declared_cells("16")), expansion, collect(expansion, MemoryStore()))
-    assert [line for line in footer(table) if line.startswith("Same ")] == [
+    table = build_table(
+        read_table_layout("16", declared_cells("16")), expansion, collect_results(expansion, MemoryStore())
+    )
+    assert [line for line in footer_lines(table) if line.startswith("Same ")] == [
         "Same run at this profile: batch size 128, BYOL = batch size 64, BYOL; "
         "batch size 128, SimCLR (repro) = batch size 64, SimCLR (repro)."
     ]
@@ -82,8 +94,8 @@ def test_settings_tuned_for_some_rows(example: Build, tuned_profile: str) -> Non
 
 def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
     """Check that a changed setting is reported for each affected cell, even if these are most cells of a figure."""
-    shown = {one.cell for one in read_figure("raft5")[0].references()}
-    replaced = telling(member for member in expand("raft3", tuned_profile).members if member.cell in shown)
+    shown = {one.cell for one in read_figure_layout("raft5")[0].cell_references()}
+    replaced = notable_replacements(member for member in expand("raft3", tuned_profile).members if member.cell in shown)
     of = {cell: [one.here for one in told if one.setting == "objective.tau_base"] for cell, told in replaced.items()}
     assert of == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
 

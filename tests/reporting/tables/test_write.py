@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.tables.agreement import agreements
+from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.write import FORMS, write_table
+from harness.reporting.tables.write import RENDERERS, write_table
 from tests.support import GOLDEN_FOLDER
 
 Build = Callable[..., Table]
@@ -19,14 +19,14 @@ GOLDEN = GOLDEN_FOLDER / "reporting"
 
 
 @pytest.mark.parametrize("profile", ["imagenet", "laptop"])
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", RENDERERS)
 def test_golden_forms(table: Build, profile: str, form: str) -> None:
     """Check Table 5b, with cells in every state, against golden files in all three formats.
 
     After an intended change, write the golden files again as described in test_markdown.py.
     """
     path = GOLDEN / f"table5b_{profile}.{form}"
-    text = FORMS[form](table(profile))
+    text = RENDERERS[form](table(profile))
     if os.environ.get("HARNESS_WRITE_GOLDEN"):
         path.write_text(text, encoding="utf-8")
     assert text == path.read_text(encoding="utf-8"), "the text has changed; see test_markdown.py"
@@ -39,8 +39,8 @@ def test_the_file_with_correlations_and_claims(table: Build, tmp_path: Path) -> 
     """
     made = table("laptop")
     counted = [f"5b,,,{name},{n},," for name, n in (("claims_hold", 3), ("claims_fail", 1), ("claims_undecided", 4))]
-    for orders in (tuple(agreements(made.numbers.values())), ()):
-        paths = write_table(replace(made, agreements=orders, claims=(3, 1, 4)), tmp_path)
+    for orders in (tuple(measure_rank_agreement(made.numbers.values())), ()):
+        paths = write_table(replace(made, agreements=orders, claim_counts=(3, 1, 4)), tmp_path)
         header, *lines = paths[0].read_text().splitlines()
         assert header == "table,metric,rows,measure,value,low,high"
         assert [line.split(",")[3] for line in lines[:-3]] == ["kendall_tau_b", "spearman_rho"] * len(orders)
@@ -55,4 +55,4 @@ def test_written_files(table: Build, tmp_path: Path) -> None:
     written = write_table(table(), folder)
     assert [path.name for path in written] == ["table5b.csv", "table5b.md", "table5b.tex"]
     assert sorted(folder.iterdir()) == sorted(written)
-    assert [path.read_text(encoding="utf-8") for path in written] == [form(table()) for form in FORMS.values()]
+    assert [path.read_text(encoding="utf-8") for path in written] == [form(table()) for form in RENDERERS.values()]
