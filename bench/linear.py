@@ -32,7 +32,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.models.resnet import ResNet
 from harness.specs.linear import Linear
-from harness.specs.pretraining import RandomEncoder
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Runs, write_spec
 from harness.training.distributed import Ranks
 

@@ -41,7 +41,7 @@ from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample as StoredSample
 from harness.data.storage.beton import write
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.pretraining import View
+from harness.specs.views import View
 
 ROOT = Path(__file__).resolve().parents[1]
 BATCH = 64

@@ -41,7 +41,8 @@ from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import draw
 from harness.models import norm
 from harness.models.pass_cost import multiply_adds
-from harness.specs.pretraining import Precision, Pretrain
+from harness.specs.base import Precision
+from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks, _Exchange
 from harness.training.precision import prepare_device

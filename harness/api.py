@@ -207,13 +207,13 @@ def load_encoder(
 
     """
     from harness.evaluation.encoder import Encoder  # noqa: PLC0415  # imports torch
-    from harness.execution import active_run  # noqa: PLC0415  # imports torch
+    from harness.execution import encoders  # noqa: PLC0415  # imports torch
 
     runs, address = read_site().runs, with_seed(address, seed)
     key = addressed_run(address, profile, runs)
     try:
         key = subject_of(read_spec(runs, key)) or key
-        spec, network = read_spec(runs, key, Subject), active_run.load_encoder(runs, key)
+        spec, network = read_spec(runs, key, Subject), encoders.load_encoder(runs, key)
     except FileNotFoundError:
         record = runs.read(key)
         if record is not None and record.state == "diverged":

@@ -24,7 +24,7 @@ from harness.data.preparation.prepare import prepare
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureStore
-from harness.execution import active_run
+from harness.execution import encoders
 from harness.specs.run_key import plain
 from harness.tracking.record import Runs
 from harness.training.distributed import Ranks
@@ -90,7 +90,7 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
     """Check that `embed` and the transfer evaluations compute the same features of photos with different shapes."""
     prepare("flowers-stand-in", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-stand-in", tmp_path)
-    network = active_run.load_encoder(Runs(home / "runs"), ENCODER)
+    network = encoders.load_encoder(Runs(home / "runs"), ENCODER)
     store = FeatureStore(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
     store.keep("valid")
     beton = Beton(flowers.beton("valid"))

@@ -18,8 +18,7 @@ from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user
 from harness.core.limited_process import room_for, run_limited
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
-from harness.specs.base import Metric
-from harness.specs.metrics import METRICS
+from harness.specs.metrics import METRICS, Metric
 from harness.tracking.results import ResultsFile
 
 TEXTS, NUMBERS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]

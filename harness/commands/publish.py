@@ -7,9 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from harness.commands.addresses import addressed_cell
-from harness.commands.arguments import (
-    add_profile,
-)
+from harness.commands.arguments import add_profile
 from harness.commands.datasets import prepared_here
 from harness.commands.output import say
 from harness.commands.planning import plan_of

@@ -16,9 +16,12 @@ from harness.config.sweeps import SweepDocument, read_declaration, stopped_early
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
-from harness.specs.base import Declaration, Run, Subject, declarations
-from harness.specs.pretraining import Imported, Pretrain, RandomEncoder
+from harness.specs.base import Declaration, Run, Subject
+from harness.specs.imported import Imported
+from harness.specs.kinds import EVALUATION_CONFIGS
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import by_dotted_name, plain, run_key
+from harness.specs.untrained import RandomEncoder
 from harness.specs.validation import check_pretrain
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
@@ -400,7 +403,7 @@ def _evaluation_of(cell: _Declared, source: _Source) -> _Scaled:
 def _evaluation(cell: _Declared, source: _Source) -> _Scaled:
     """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
     own = Layers(named_file("evaluations", cell.evaluate, cell.evaluate_where), drop=("about",))
-    forms = declarations()
+    forms = EVALUATION_CONFIGS
     kind = next((name for name in forms if own.has("kind") and name == own.get("kind")), None)
     if kind is None:
         problem = unknown(own.get("kind"), forms, "kind of evaluation") if own.has("kind") else "is missing"

@@ -16,13 +16,12 @@ from typing import Any, Literal
 from harness.core.errors import ConfigError
 from harness.core.file_io import read_bounded
 from harness.core.from_dict import StructureError, structure, unknown
-from harness.specs.own_method import Range
+from harness.specs.own_method import SETTINGS, Range, limits
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
-# arguments have another meaning, increase it here and in harness.specs.pretraining.MethodSource.
+# arguments have another meaning, increase it here and in harness.specs.own_method.MethodSource.
 INTERFACE = 1
 COPY = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
-SETTINGS = "objective.settings"  # the setting that contains the values of the loss function's own parameters
 LARGEST = 1_000_000  # the largest allowed file size in bytes
 
 # the content of the method files that this process has read, by SHA-256
@@ -94,12 +93,6 @@ def method_settings(path: Path, shown: str) -> dict[str, Any]:
         "objective.cross_model": None,
         "objective.tangential": False,
     }
-
-
-def limits(allowed: Range) -> tuple[float, float]:
-    """Return the ends of a range, with infinity where it has no limit."""
-    low, high = allowed
-    return -math.inf if low is None else low, math.inf if high is None else high
 
 
 def read_copy(path: Path, sha256: str) -> bytes:

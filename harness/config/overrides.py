@@ -8,12 +8,12 @@ from functools import cache
 from typing import Any, TypeVar, get_type_hints
 
 from harness.config.declarations import named_file
-from harness.config.method_file import SETTINGS
 from harness.config.site_settings import data_folder
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, structure, unknown
 from harness.specs.datasets import DATASETS, find_own
+from harness.specs.own_method import SETTINGS
 
 T = TypeVar("T")
 

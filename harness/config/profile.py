@@ -12,8 +12,8 @@ from harness.config.overrides import Layers
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
-from harness.specs.base import declarations
 from harness.specs.datasets import DATASETS
+from harness.specs.kinds import EVALUATION_CONFIGS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,7 +80,7 @@ class ProfileFile:
 
 def read_profile(name: str) -> tuple[ProfileFile, Document]:
     document = named_file("profiles", name)
-    kinds = ("pretrain", *declarations())
+    kinds = ("pretrain", *EVALUATION_CONFIGS)
     parsed = read_as(_with_sections(kinds), document)
     sections = {kind: parsed.section(kind) for kind in kinds}
     for own, maps in parsed.own.items():

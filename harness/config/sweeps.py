@@ -14,13 +14,14 @@ from typing import Any, Literal, TypeVar
 import yaml
 
 from harness.config.declarations import OF_EVALUATION, Cell, TableFile, read_as, read_table, table_ids
-from harness.config.method_file import SETTINGS, method_settings
+from harness.config.method_file import method_settings
 from harness.config.search_space import Search, rounded
 from harness.config.site_settings import experiments_folder
 from harness.config.yaml_document import Document, read_yaml, shown
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user
 from harness.core.from_dict import structure
+from harness.specs.own_method import SETTINGS
 
 DECLARATION = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
 # the command-line option that corresponds to each key of a declaration

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
@@ -18,15 +17,13 @@ from harness.methods.supervised import reverse_huber
 from harness.models import norm
 from harness.models.pixel_networks import FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
+from harness.specs.depth import Depth
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_base import FinetuneBase
 from harness.training.step import descend
 from harness.training.supervised import descended
-
-if TYPE_CHECKING:
-    from harness.specs.depth import Depth
 
 PAPERS_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
 SCORE_BATCH = 16

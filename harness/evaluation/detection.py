@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import IntEnum, unique
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import torch
@@ -18,6 +18,7 @@ from harness.evaluation.metrics.dense import BoxTally
 from harness.evaluation.seal import Scores, Seal, take
 from harness.models.faster_rcnn import DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
+from harness.specs.detection import Detection
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
@@ -25,9 +26,6 @@ from harness.training.finetune_base import FinetuneBase
 from harness.training.schedules import tenths
 from harness.training.step import descend
 from harness.training.supervised import descended
-
-if TYPE_CHECKING:
-    from harness.specs.detection import Detection
 
 SCORE_BATCH = 16  # number of images that are read together, although each passes through the network alone
 LOSSES = ("loss_objectness", "loss_rpn_box_reg", "loss_classifier", "loss_box_reg")  # torchvision's names of the losses

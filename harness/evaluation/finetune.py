@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
@@ -25,6 +24,7 @@ from harness.models.byol_networks import Classifier
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors, save_tensors
 from harness.specs.datasets import DATASETS, RecordType
+from harness.specs.finetune import Finetune
 from harness.training import invariants
 from harness.training.batches import Feed, TrainingBatch
 from harness.training.distributed import Ranks
@@ -34,9 +34,6 @@ from harness.training.precision import parameters_type, said_of
 from harness.training.schedules import cosine, peak_learning_rate, total_updates
 from harness.training.step import descend
 from harness.training.supervised import diagnosed
-
-if TYPE_CHECKING:
-    from harness.specs.finetune import Finetune
 
 
 @torch.no_grad()

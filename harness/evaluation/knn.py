@@ -9,7 +9,6 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 import torch
 from torch import Tensor
@@ -22,12 +21,11 @@ from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Scores, Seal, choose_by_top1
 from harness.models.norm import norms
 from harness.models.resnet import ResNet
+from harness.specs.base import Precision
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Precision, Pretrain
+from harness.specs.knn import Knn
+from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
-
-if TYPE_CHECKING:
-    from harness.specs.knn import Knn
 
 CHUNK = 1 << 14  # number of training images that are compared at a time, which limits the memory for similarities
 NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining

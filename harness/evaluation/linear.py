@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import torch
 import torch.nn.functional as F
@@ -24,15 +24,14 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Scores, Seal, choose_by_top1
 from harness.models.resnet import ResNet, initialise
-from harness.specs.pretraining import Precision, View
+from harness.specs.base import Precision
+from harness.specs.linear import Linear, LinearData
+from harness.specs.views import View
 from harness.training.batches import Feed
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
 from harness.training.precision import said_of
 from harness.training.schedules import cosine, peak_learning_rate, total_updates
-
-if TYPE_CHECKING:
-    from harness.specs.linear import Linear, LinearData
 
 
 class LinearEvaluation:

@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial, reduce
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import numpy as np
 import torch
@@ -22,11 +22,9 @@ from harness.evaluation.finetune import check_classes
 from harness.evaluation.logistic_regression.solver import Fit
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Scores, Seal, SealError, Selection
+from harness.specs.logistic import Logistic, Strengths
 from harness.training import loop
 from harness.training.distributed import from_rank_0
-
-if TYPE_CHECKING:
-    from harness.specs.logistic import Logistic, Strengths
 
 ROWS = 1 << 12  # number of images that are scored together
 

@@ -8,16 +8,14 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from harness.core.file_io import write_durably
-from harness.specs.base import EvaluationData
+from harness.specs.choice import CandidateSpec, Choice
 from harness.specs.datasets import DATASETS
+from harness.specs.evaluation_data import EvaluationData
 from harness.training.distributed import Ranks
 from harness.training.loop import Task
-
-if TYPE_CHECKING:
-    from harness.specs.choice import CandidateSpec, Choice
 
 T = TypeVar("T")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
@@ -19,6 +18,7 @@ from harness.methods.supervised import pixel_loss
 from harness.models import norm
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
+from harness.specs.segmentation import Segmentation
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
@@ -26,9 +26,6 @@ from harness.training.finetune_base import FinetuneBase
 from harness.training.schedules import tenths
 from harness.training.step import descend
 from harness.training.supervised import descended
-
-if TYPE_CHECKING:
-    from harness.specs.segmentation import Segmentation
 
 SCORE_BATCH = 16
 

@@ -1,4 +1,4 @@
-"""Execute a run from its start to its final record, and load the encoder that an evaluation evaluates."""
+"""Hold the state of a run that is being executed, from the start of its attempt to its final record."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
-from importlib import import_module
 from pathlib import Path
-from typing import Any
 
 import torch
 
@@ -22,12 +20,7 @@ from harness.evaluation.seal import ScoredTask, Scores, Seal
 from harness.execution.context import RunContext
 from harness.execution.local_copies import dataset_of
 from harness.execution.run_observer import RehearsalObserver, RunObserver, unguarded
-from harness.interop.conventions import Conventions
-from harness.interop.infer_architecture import build
-from harness.models.resnet import ResNet
-from harness.models.tensor_files import load_tensors
-from harness.specs.base import Run, Subject, subject_of
-from harness.specs.pretraining import Imported
+from harness.specs.base import Run
 from harness.specs.run_key import plain
 from harness.tracking.attempt import Attempt, begin
 from harness.tracking.code_digest import code_digest
@@ -64,12 +57,6 @@ class ActiveRun:
         """Return which part of each update this process computes."""
         trained = self.spec.trained({key: read_spec(self.runs, key) for key in self.spec.repeats[:1]})
         return ranks_of(trained, self.context)
-
-    def task(self, spec: Run, encoder: ResNet | None = None) -> Any:
-        """Create the object that trains an evaluation's network; by default, load the encoder that the spec names."""
-        module, _, name = spec.trainer.rpartition(".")
-        encoder = encoder or load_encoder(self.runs, str(subject_of(spec)))
-        return getattr(import_module(module), name)(spec, encoder, self.dataset, self.ranks)
 
     def training(self, task: loop.Task) -> loop.Training:
         """Prepare the training of a task, which continues from the latest checkpoint in the run's folder.
@@ -224,25 +211,3 @@ def ranks_of(spec: Run, context: RunContext) -> Ranks:
     if spec.statistics_batch is None:
         return Ranks.split(spec.update_batch, device, threads)
     return Ranks.join(spec.update_batch, spec.statistics_batch, device, threads, context.silent_rank_s)
-
-
-def load_encoder(runs: Runs, key: str) -> ResNet:
-    """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
-    spec = read_spec(runs, key, Subject)
-    if spec.initial_seed is not None:
-        torch.manual_seed(spec.initial_seed)
-        return build_encoder(spec)
-    encoder = build_encoder(spec)
-    remedy, sha256 = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again", None
-    if isinstance(spec, Imported):
-        remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
-    encoder.load_state_dict(load_tensors(runs.folder(key) / "encoder.safetensors", remedy, sha256))
-    return encoder
-
-
-def build_encoder(spec: Subject) -> ResNet:
-    """Build the encoder that a spec describes, without loading its weights."""
-    # an imported encoder may differ from ours in its architecture, and in how it scales and pads images
-    if isinstance(spec, Imported):
-        return build(spec.encoder, spec.width, Conventions(spec.padding, spec.inputs))
-    return ResNet(*spec.architecture)

@@ -21,7 +21,7 @@ from torch import Tensor
 from harness.core.devices import device_name
 from harness.core.file_io import write_json
 from harness.models.norm import norms
-from harness.specs.pretraining import Precision
+from harness.specs.base import Precision
 from harness.specs.run_key import plain
 from harness.tracking.record import UPDATE_CHECKS, Runs
 from harness.training.compilation import (

@@ -13,7 +13,7 @@ import errno
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,10 +23,10 @@ from harness.config.method_file import COPY
 from harness.data.storage.beton import DamagedError, forget_checks
 from harness.evaluation.knn import online_knn
 from harness.evaluation.scorer import Scorer, own_accuracy
-from harness.evaluation.seal import ScoredTask, Seal
-from harness.execution.active_run import ActiveRun, load_encoder, start_run
+from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.compile_check import compile_where_proven
 from harness.execution.context import RunContext
+from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import discard_copy
 from harness.execution.run_observer import never_requested, read_progress
 from harness.methods.own_method import OwnMethod
@@ -37,9 +37,7 @@ from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import Attempt, BusyError, TakenOverError
 from harness.tracking.record import FINISHED, Record, RecordError, Runs, read_spec
 from harness.training import loop
-from harness.training.batches import noise
 from harness.training.checkpoint import Checkpoints
-from harness.training.compilation import all_ranks_compile, compile_encoder
 from harness.training.distributed import from_rank_0
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import precision_of, prepare_device
@@ -132,11 +130,12 @@ def _ends(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[Act
     """Yield each run with its final record as soon as the run has ended."""
     first = begun[0]
     prepare_device(precision_of(first.spec), torch.device(context.device))
-    if first.spec.features is not None:
-        yield from evaluate(begun)
+    if len(begun) > 1:
+        yield from run_linear_group(begun)
         return
-    try:  # every run that is not a pretraining is an evaluation
-        yield first, pretrain(first, first.spec) if isinstance(first.spec, Pretrain) else first.spec.evaluate(first)
+    spec = first.spec
+    try:
+        yield first, pretrain(first, spec) if isinstance(spec, Pretrain) else RUNNERS[spec.kind](first, spec)
     except Diverged as end:
         yield first, first.diverged(end)
 
@@ -165,41 +164,6 @@ def _fail(attempt: Attempt, error: Exception, trace: str) -> None:
     with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
         (attempt.folder / "traceback.txt").write_text(trace, encoding="utf-8")
         attempt.end(attempt.record.ended("failed", time.time(), error=f"{type(error).__name__}: {error}"))
-
-
-def evaluate(evaluations: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Record]]:
-    """Train all evaluations on the same batches; yield each evaluation with its record as soon as it has ended.
-
-    Each evaluation writes its checkpoints, metrics, best candidate and scores to its own folder, with the same content
-    as if it were trained separately.
-    """
-    first, shared = evaluations[0], evaluations[0].spec.features
-    assert shared is not None, "only evaluations that share features are trained together"
-    ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
-    if all_ranks_compile(ranks.device, first.observer.note):
-        view = noise((ranks.plan.microbatch, 3, *2 * [shared.image_size]), 0, ranks.device, torch.float32)
-        encoder = compile_encoder(encoder.to(ranks.device).eval(), view, shared.precision)
-    going: dict[loop.Training, tuple[ActiveRun, ScoredTask]] = {}
-    with ExitStack() as held:
-        _share(evaluations)
-        for one in evaluations:
-            task = first.task(one.spec, encoder)
-            held.callback(task.close)
-            going[one.training(task)] = one, task
-        for training, end in loop.together(list(going)):
-            one, _ = going.pop(training)
-            yield one, one.diverged(end)
-            _share([other for other, _ in going.values()])
-        while going:
-            one, task = going.pop(next(iter(going)))
-            yield one, one.done(task.score(Seal(one.folder)), one.spent(task.total))
-            _share([other for other, _ in going.values()])
-
-
-def _share(going: Sequence[ActiveRun]) -> None:
-    """From now on, divide the elapsed time equally among the runs in `going`, which have not ended."""
-    for one in going:
-        one.observer.share(len(going))
 
 
 def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:

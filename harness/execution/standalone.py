@@ -18,7 +18,8 @@ from harness.core.file_io import read_bounded
 from harness.core.signals import StopSignal, say
 from harness.execution.context import RunContext, online_classifier, online_knn, requested_scratch
 from harness.execution.run import DiskFullError, execute
-from harness.specs.base import Run, Spec, Subject, spec_from, subject_of
+from harness.specs.base import Run, Spec, Subject, subject_of
+from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import BusyError, busy_among
 from harness.tracking.record import FINISHED, Runs, read_spec, write_spec

@@ -19,7 +19,8 @@ from harness.interop.conventions import TORCH, Conventions
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import Spec, Subject, subject_of
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.pretraining import Imported, Pretrain
+from harness.specs.imported import Imported
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
 from harness.tracking.record import Runs, read_spec
 

@@ -22,7 +22,7 @@ from harness.interop.simclr import read_simclr
 from harness.interop.tensorflow_checkpoint import Checkpoint, is_checkpoint
 from harness.interop.torch_files import read_safetensors, read_torch
 from harness.models.tensor_files import save_tensors, tensors_sha256
-from harness.specs.pretraining import Imported
+from harness.specs.imported import Imported
 from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record, Runs, write_spec
 

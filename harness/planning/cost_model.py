@@ -13,8 +13,9 @@ from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
 from harness.planning.machines import Machine
-from harness.specs.base import Run, Spec, spec_from, subject_of
+from harness.specs.base import Run, Spec, subject_of
 from harness.specs.costs import Costs, EncoderCost, Form, UncountedError, Work
+from harness.specs.kinds import spec_from
 from harness.tracking.record import REHEARSAL, UPDATE_CHECKS, Record, RecordError, Runs, read_spec
 
 RESERVED_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use

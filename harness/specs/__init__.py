@@ -1,1 +1,1 @@
-"""Define the settings of runs, check these settings, and compute the key that identifies each run."""
+"""Describe runs as plain data, check their settings, and compute their keys; nothing here needs torch."""

@@ -1,27 +1,18 @@
-"""Define the methods that every kind of run has, and find the class of each kind.
+"""Define the base classes of specs.
 
-A spec is a frozen dataclass. The values of a spec identify a run (see run_key.py), and the methods of a spec say how
-the run is planned and executed. All other code calls the methods of a spec, and does not need to know which kinds of
-runs exist. The evaluations are in harness/kinds/, from which all modules are loaded automatically.
+A spec is a frozen dataclass. Its values identify a run (see run_key.py), and its methods describe the run: what it
+needs, what it costs, and how a rehearsal shortens it. A spec executes nothing; harness/execution does that.
 """
 
 from __future__ import annotations
 
-import pkgutil
 from collections.abc import Mapping
-from dataclasses import Field, dataclass, replace
-from functools import cache
-from importlib import import_module
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Self, TypeVar, get_args, get_type_hints
+from dataclasses import Field, field, replace
+from typing import Any, ClassVar, Literal, NamedTuple, Self, TypeVar
 
-from harness.core.from_dict import StructureError, structure
 from harness.specs.costs import KEPT, PARAMETER_BYTES, SCORED_MAPS, Costs, Form, Network, Work, passing
 from harness.specs.datasets import DATASETS
-
-if TYPE_CHECKING:
-    from harness.execution.active_run import ActiveRun
-    from harness.specs.pretraining import Precision
-    from harness.tracking.record import Record
+from harness.specs.evaluation_data import EvaluationData
 
 S = TypeVar("S")
 Norm = Literal["batch", "group"]
@@ -29,72 +20,18 @@ Norm = Literal["batch", "group"]
 SCORED = 256
 # a rehearsal, which is a short test of a table's runs, executes this many updates of each training
 FEW_UPDATES = 8
+# harness/training/precision.py explains what each precision means
+Precision = Literal["float32", "tf32", "bfloat16", "float64"]
+# the precisions for networks that cannot compute in bfloat16 or float64
+Products = Literal["float32", "tf32"]
 
 
-@dataclass(frozen=True)
-class Metric:
-    """A metric that tables can show in a column.
+def neutral(value: Any) -> Any:
+    """Declare a setting that was added after runs had been recorded; `value` is its default.
 
-    Attributes:
-        name: the name of the metric. Metrics of a pretraining itself start with `pretrain.`, and facts about the
-            configuration start with `views.` or `split.`.
-        title: the heading of the metric's column.
-        digits: the number of significant digits if the unit is `1`, otherwise the number of decimals.
-        guesses: how many classes a classifier may guess for an image, such as 5 for top-5 accuracy; None if random
-            guessing has no defined score, as for a loss.
-
+    Run keys ignore settings that have this default value, so the keys of older runs stay valid.
     """
-
-    name: str
-    title: str
-    unit: str
-    digits: int
-    guesses: int | None = None
-    higher_is_better: bool = True
-
-    def text(self, value: float) -> str:
-        """Format a value of this metric for a table."""
-        return f"{value:.{self.digits}{'g' if self.unit == '1' else 'f'}}"
-
-    def chance(self, classes: int) -> float | None:
-        """Return the score of random guessing, which tables show for a diverged encoder.
-
-        Return None for a metric in which random guessing has no score, such as a loss.
-        """
-        return None if self.guesses is None else 100.0 * min(self.guesses, classes) / classes
-
-
-@dataclass(frozen=True, kw_only=True)
-class EvaluationData:
-    """The dataset of an evaluation, and its splits for training, for selecting hyperparameters, and for the test."""
-
-    dataset: str
-    train: str
-    select: Literal["valid"]
-    test: Literal["test"]
-    version: int
-    split_id: str
-    store: str
-    stand_in: bool
-
-
-@dataclass(frozen=True, kw_only=True)
-class SceneData(EvaluationData):
-    """The splits of a dataset whose labels are masks, boxes or depths."""
-
-    train: Literal["train", "train+valid"]
-
-
-@dataclass(frozen=True, kw_only=True)
-class FinetuneData(EvaluationData):
-    """The splits of a dataset, and how random crops for training are cut from its images.
-
-    `train` can also name a list with a part of the images, such as `simclr-1`, SimCLR's list with 1 %.
-    """
-
-    image_size: int
-    crop_area: tuple[float, float]
-    flip: float
+    return field(default=value, metadata={"neutral": value})
 
 
 class Features(NamedTuple):
@@ -113,8 +50,6 @@ class Spec:
     """The settings that define a run, or that define an untrained or imported encoder."""
 
     kind: str
-    # the metrics that a run of this kind reports and that tables can show
-    metrics: ClassVar[tuple[Metric, ...]] = ()
     # every spec is a dataclass, and this declaration tells mypy so
     __dataclass_fields__: ClassVar[dict[str, Field[Any]]]
 
@@ -152,14 +87,12 @@ class Subject(Spec):
 
 
 class Run(Spec):
-    """The settings of a run, and the methods that plan and execute it."""
+    """The settings of a run, and the facts about it that are needed for planning."""
 
     # the dataset and its splits; the type depends on the kind of run, but always has the fields `dataset`, `stand_in`
     data: Any
     # whether the run trains an encoder for evaluations
     pretrains: ClassVar[bool] = False
-    # module and name of the class that does the training of an evaluation; the module is imported when the run starts
-    trainer: ClassVar[str] = ""
     # whether this run is one of several candidates from which the best is selected; if it diverges, the runs that
     # depend on it can still start
     compared: ClassVar[bool] = False
@@ -167,11 +100,6 @@ class Run(Spec):
     caches: ClassVar[bool] = False
     # whether the footer of a table shows the result of the untrained encoder in this evaluation
     baseline: ClassVar[bool] = False
-
-    @classmethod
-    def computed_by(cls) -> tuple[type[Run], ...]:
-        """Return this kind and all kinds of runs whose results it needs."""
-        return (cls,)
 
     @property
     def needs(self) -> tuple[str, ...]:
@@ -235,27 +163,10 @@ class Run(Spec):
         """
         return None
 
-    def evaluate(self, run: ActiveRun) -> Record:
-        """Execute an evaluation and return its final record.
-
-        By default, the class that `trainer` names does the training and computes the scores.
-
-        Pretrainings are executed by execution/run.py.
-        """
-        raise NotImplementedError
-
-
-def held_out_name(metric: str) -> str:
-    """Return the name that a metric has on the held-out split: `semi.valid.top1` for `semi.top1`."""
-    evaluation, _, what = metric.partition(".")
-    return f"{evaluation}.valid.{what}"
-
 
 class Evaluation(Run):
     """An evaluation of the encoder whose key is `subject`; only some subclasses change the encoder's weights."""
 
-    # whether candidates are compared by their scores on the held-out split, which tables can then show as well
-    compares: ClassVar[bool] = True
     subject: str
     data: EvaluationData
 
@@ -280,9 +191,6 @@ class Evaluation(Run):
         form = self.work(costs, others).form
         images = self.update_batch / workers or SCORED
         return PARAMETER_BYTES * costs.encoders[form.encoder].parameters + images * passing(form, SCORED_MAPS)
-
-    def evaluate(self, run: ActiveRun) -> Record:
-        return run.trained(run.task(self))
 
 
 class Tuning(Evaluation):
@@ -361,66 +269,6 @@ class Declaration:
         """Return the evaluation of the encoder `subject`, and the runs from which this evaluation selects the best."""
         assert isinstance(self, Run), "a declaration that is not a run must override this method"
         return changed(self, subject=subject, **({"seed": seed} if hasattr(self, "seed") else {})), ()
-
-
-# The classes and metrics of all kinds of runs in the modules loaded so far.
-# Call `kinds` or `declarations` to load all modules first.
-KINDS: dict[str, type[Spec]] = {}
-DECLARATIONS: dict[str, type[Declaration]] = {}
-METRICS: dict[str, Metric] = {}
-
-
-def register(cls: type[S]) -> type[S]:
-    """Register a class under the name of its `kind`.
-
-    `cls` describes the settings of a run, the content of a file in experiments/evaluations, or both.
-    """
-    (kind,) = get_args(get_type_hints(cls)["kind"])
-    if issubclass(cls, Spec):
-        KINDS[kind] = cls
-        METRICS.update({metric.name: metric for metric in (*cls.metrics, *_held_out(cls))})
-    if issubclass(cls, Declaration):
-        DECLARATIONS[kind] = cls
-    return cls
-
-
-def _held_out(cls: type[Spec]) -> list[Metric]:
-    """Return the metrics that an evaluation reports for the held-out split."""
-    if not (issubclass(cls, Evaluation) and cls.compares):
-        return []
-    return [replace(one, name=held_out_name(one.name), title=f"{one.title}, held out") for one in cls.metrics]
-
-
-def kinds() -> dict[str, type[Spec]]:
-    """Return the class of every kind of run or encoder."""
-    _load()
-    return KINDS
-
-
-def declarations() -> dict[str, type[Declaration]]:
-    """Map each `kind` that a file in experiments/evaluations can have to the class of the file's content."""
-    _load()
-    return DECLARATIONS
-
-
-@cache
-def _load() -> None:
-    room = import_module("harness.specs")
-    for module in pkgutil.iter_modules(room.__path__):
-        import_module(f"{room.__name__}.{module.name}")
-
-
-def spec_from(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment]
-    """Convert a mapping to a spec; the mapping's value `kind` determines the class of the spec.
-
-    This class must be `of` or a subclass of `of`.
-    """
-    kind = raw.get("kind") if isinstance(raw, Mapping) else None
-    if kind not in kinds():
-        raise StructureError("kind", f"{kind!r} is not a kind of run")
-    spec = structure(KINDS[kind], raw)
-    assert isinstance(spec, of), f"{kind} is no {of.__name__}"
-    return spec
 
 
 def subject_of(spec: Spec) -> str | None:

@@ -9,12 +9,11 @@ from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import Declaration, Metric, SceneData, Spec, Tuning, register
+from harness.specs.base import Declaration, Products, Spec, Tuning, neutral
 from harness.specs.costs import Costs, Network
-from harness.specs.pretraining import Products, neutral
+from harness.specs.evaluation_data import SceneData
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Depth(Tuning, Declaration):
     """Trains a network of the encoder and up-projection blocks with the reverse Huber loss, and tests it.
@@ -49,15 +48,6 @@ class Depth(Tuning, Declaration):
     precision: Products = neutral("float32")
 
     kept: ClassVar[float] = 2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
-    trainer: ClassVar[str] = "harness.evaluation.depth.DepthTraining"
-    compares: ClassVar[bool] = False
-    metrics: ClassVar[tuple[Metric, ...]] = (
-        Metric("depth.pct_1.25", "pct < 1.25", "percent", 1),
-        Metric("depth.pct_1.25_2", "pct < 1.25²", "percent", 1),
-        Metric("depth.pct_1.25_3", "pct < 1.25³", "percent", 1),
-        Metric("depth.rms", "rms", "1", 3, higher_is_better=False),
-        Metric("depth.rel", "rel", "1", 3, higher_is_better=False),
-    )
 
     def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
         form = self.form(others, max(self.crop))

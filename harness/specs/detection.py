@@ -8,15 +8,14 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import Declaration, Metric, SceneData, Spec, Tuning, changed, register
+from harness.specs.base import Declaration, Products, Spec, Tuning, changed, neutral
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Products, neutral
+from harness.specs.evaluation_data import SceneData
 
 REGIONS = 1000  # number of regions in each test image that the network classifies
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Detection(Tuning, Declaration):
     """Trains a Faster R-CNN that contains the encoder, and tests it; no hyperparameters are compared.
@@ -56,9 +55,6 @@ class Detection(Tuning, Declaration):
     precision: Products = neutral("float32")
 
     kept: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
-    trainer: ClassVar[str] = "harness.evaluation.detection.DetectionTraining"
-    compares: ClassVar[bool] = False
-    metrics: ClassVar[tuple[Metric, ...]] = (Metric("detection.ap50", "AP50", "percent", 1),)
 
     @property
     def statistics_batch(self) -> int:

@@ -6,25 +6,20 @@ import itertools
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
+from typing import Any, ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import FinetuneData, Metric, Spec, Subject, register
-from harness.specs.choice import CandidateSpec, Grid, Test
+from harness.specs.base import Precision, Spec, neutral
+from harness.specs.choice import CandidateSpec, Grid
 from harness.specs.costs import Costs, Network, Work
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Precision, neutral
-
-if TYPE_CHECKING:
-    from harness.execution.active_run import ActiveRun
-    from harness.tracking.record import Record
+from harness.specs.evaluation_data import FinetuneData
 
 # the name of a list of training images; it ends in the percentage of the images that the list contains
 _LIST = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Finetune(CandidateSpec):
     """Trains the whole network on labelled images, and scores it on held-out images to compare hyperparameters.
@@ -58,14 +53,6 @@ class Finetune(CandidateSpec):
     statistics_steps: float | None = neutral(None)
     hopeless_points: float | None = neutral(None)
 
-    trainer: ClassVar[str] = "harness.evaluation.finetune.Finetuning"
-    metrics: ClassVar[tuple[Metric, ...]] = (
-        Metric("semi.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("semi.top5", "Top-5", "percent", 1, guesses=5),
-        Metric("finetune.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("finetune.top5", "Top-5", "percent", 1, guesses=5),
-    )
-
     @property
     def updates(self) -> float:
         return self.images(self.data.train) / self.batch
@@ -98,31 +85,7 @@ class Finetune(CandidateSpec):
         """
         return replace(super().trained_on(images), hopeless_points=None)
 
-    def evaluate(self, run: ActiveRun) -> Record:
-        """Train the network and score it; save it if it may later be selected and tested."""
-        from harness.evaluation.seal import Scores
-        from harness.tracking.record import NETWORK
 
-        task = run.task(self)
-        cost = run.train(task)
-        if self.epochs is not None and run.ranks.plan.rank == 0:
-            task.save_network(run.folder / NETWORK)
-        return run.done(Scores(task.results(), {}), cost)
-
-    def saved(self, run: ActiveRun, key: str) -> Test:
-        from harness.evaluation.finetune import saved
-        from harness.execution.active_run import build_encoder
-        from harness.tracking.record import NETWORK, read_spec
-
-        path = run.runs.folder(key) / NETWORK
-        if not path.exists():
-            raise FileNotFoundError(
-                f"{path} is missing; run `harness retire {key}`, and the next sweep trains it again"
-            )
-        return saved(self, build_encoder(read_spec(run.runs, self.subject, Subject)), path, run.dataset, run.ranks)
-
-
-@register
 @dataclass(frozen=True, kw_only=True)
 class FinetuneGrid(Grid):
     """The content of a file in experiments/evaluations with kind `finetune`.
@@ -152,6 +115,8 @@ class FinetuneGrid(Grid):
     hopeless_points: float | None = neutral(None)
     retrain: Literal["train+valid"] | None = neutral(None)
     precision: Precision = neutral("float32")
+
+    candidate_class: ClassVar[type[CandidateSpec]] = Finetune
 
     def tried(self) -> Iterator[dict[str, Any]]:
         lengths = self.epochs or (None,)

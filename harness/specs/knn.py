@@ -4,22 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Literal
+from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import Declaration, Evaluation, Metric, Spec, register
+from harness.specs.base import Declaration, Evaluation, Precision, Spec
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
-from harness.specs.logistic import FrozenData
-from harness.specs.pretraining import Precision
-
-if TYPE_CHECKING:
-    from harness.execution.active_run import ActiveRun
-    from harness.tracking.record import Record
+from harness.specs.evaluation_data import FrozenData
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Knn(Evaluation, Declaration):
     """Classifies images by a weighted vote of the training images with the most similar features.
@@ -41,10 +35,6 @@ class Knn(Evaluation, Declaration):
     precision: Precision
 
     baseline: ClassVar[bool] = True
-    metrics: ClassVar[tuple[Metric, ...]] = (
-        Metric("knn_imagenet.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("knn_imagenet.top5", "Top-5", "percent", 1, guesses=5),
-    )
 
     def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
         """Estimate the cost: a forward pass for each image, and the comparison of scored with training images."""
@@ -60,14 +50,6 @@ class Knn(Evaluation, Declaration):
         value_bytes = PARAMETER_BYTES / 2 if self.precision == "bfloat16" else PARAMETER_BYTES
         features = DATASETS[self.data.dataset].images(self.data.train) * encoder.features
         return super().gpu_bytes(costs, others, workers, recomputes) + value_bytes * features
-
-    def evaluate(self, run: ActiveRun) -> Record:
-        from harness.evaluation import knn
-        from harness.evaluation.seal import Seal
-        from harness.execution.active_run import load_encoder
-
-        encoder = load_encoder(run.runs, self.subject)
-        return run.done(knn.evaluate(self, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
 
     def check(self) -> None:
         validation.check_labelled(self.data.dataset, "class")

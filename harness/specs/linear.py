@@ -9,10 +9,11 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import Declaration, Evaluation, Features, FinetuneData, Metric, Spec, register
+from harness.specs.base import Declaration, Evaluation, Features, Precision, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Precision, View, neutral
+from harness.specs.evaluation_data import FinetuneData
+from harness.specs.views import View
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,7 +32,6 @@ class LinearData(FinetuneData):
     view: View | None = neutral(None)
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Linear(Evaluation, Declaration):
     """Trains a linear classifier on frozen features for each learning rate, and tests the best of them.
@@ -62,13 +62,6 @@ class Linear(Evaluation, Declaration):
     precision: Precision = neutral("float32")
 
     baseline: ClassVar[bool] = True
-    trainer: ClassVar[str] = "harness.evaluation.linear.LinearEvaluation"
-    metrics: ClassVar[tuple[Metric, ...]] = (
-        Metric("linear_imagenet.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("linear_imagenet.top5", "Top-5", "percent", 1, guesses=5),
-        Metric("linear_places365.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("linear_raft.top1", "Top-1", "percent", 2, guesses=1),
-    )
 
     def canonical(self) -> Self:
         """Return the settings, without `data.view` if this view has no augmentation except crop and flip."""

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, ClassVar, Literal, Self
+from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import Declaration, Evaluation, EvaluationData, Metric, Spec, register
+from harness.specs.base import Declaration, Evaluation, Spec
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
-
-if TYPE_CHECKING:
-    from harness.execution.active_run import ActiveRun
-    from harness.tracking.record import Record
+from harness.specs.evaluation_data import FrozenData
 
 # assumed number of times that each fit reads all features; a rough number is enough, because computing the features
 # takes most of the time
@@ -26,14 +23,6 @@ FEATURE_BYTES, CLASS_BYTES = 16, 15 * 8
 
 
 @dataclass(frozen=True, kw_only=True)
-class FrozenData(EvaluationData):
-    """The splits of a dataset; the features of each image are computed only once, from its centre."""
-
-    train: Literal["train"]
-    image_size: int
-
-
-@dataclass(frozen=True, kw_only=True)
 class Strengths:
     """The regularisation strengths to try: `count` values from `low` to `high`, spaced logarithmically."""
 
@@ -42,7 +31,6 @@ class Strengths:
     high: float
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Logistic(Evaluation, Declaration):
     """Fits a logistic regression on frozen features for each regularisation strength, and tests the best one.
@@ -65,11 +53,6 @@ class Logistic(Evaluation, Declaration):
     strengths: Strengths
 
     caches: ClassVar[bool] = True
-    metrics: ClassVar[tuple[Metric, ...]] = (
-        Metric("transfer.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("transfer.mean_per_class", "Mean per class", "percent", 1, guesses=1),
-        Metric("transfer.map11", "11-point mAP", "percent", 1),
-    )
 
     def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
         """Estimate the cost: a forward pass for each image, and the operations of the fits.
@@ -102,20 +85,6 @@ class Logistic(Evaluation, Declaration):
     def shortened(self) -> Self:
         count = min(self.strengths.count, REHEARSED_STRENGTHS)
         return replace(self, strengths=replace(self.strengths, count=count))
-
-    def evaluate(self, run: ActiveRun) -> Record:
-        """Compute the features and fit classifiers to them; if another run has stored the same features, use those."""
-        from harness.evaluation.feature_cache import FeatureStore
-        from harness.evaluation.logistic import TransferEvaluation
-        from harness.evaluation.logistic_regression.solver import fit_path
-        from harness.evaluation.seal import Seal
-        from harness.execution.active_run import load_encoder
-        from harness.tracking.record import FEATURES
-
-        folder, encoder = run.runs.folder(self.subject) / FEATURES, load_encoder(run.runs, self.subject)
-        store = FeatureStore(folder, encoder, run.dataset, self.data.image_size, run.ranks, run.observer.note)
-        evaluation = TransferEvaluation(self, store, fit_path, run.observer)
-        return run.done(evaluation.score(Seal(run.folder)), run.spent(evaluation.total))
 
     def check(self) -> None:
         validation.check_labelled(self.data.dataset)

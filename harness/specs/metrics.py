@@ -1,15 +1,93 @@
-"""List every metric that tables can show: results of all kinds of runs, and facts about views and datasets."""
+"""List every metric that tables can show."""
 
 from __future__ import annotations
 
-from harness.specs.base import METRICS, Metric, kinds
+from dataclasses import dataclass, replace
 
-__all__ = ["METRICS"]
 
-kinds()  # this call loads all kinds of runs, each of which registers its own metrics
-METRICS.update(
-    (metric.name, metric)
+@dataclass(frozen=True)
+class Metric:
+    """A metric that tables can show in a column.
+
+    Attributes:
+        name: the name of the metric. Metrics of a pretraining itself start with `pretrain.`, and facts about the
+            configuration start with `views.` or `split.`.
+        title: the heading of the metric's column.
+        digits: the number of significant digits if the unit is `1`, otherwise the number of decimals.
+        guesses: how many classes a classifier may guess for an image, such as 5 for top-5 accuracy; None if random
+            guessing has no defined score, as for a loss.
+
+    """
+
+    name: str
+    title: str
+    unit: str
+    digits: int
+    guesses: int | None = None
+    higher_is_better: bool = True
+
+    def text(self, value: float) -> str:
+        """Format a value of this metric for a table."""
+        return f"{value:.{self.digits}{'g' if self.unit == '1' else 'f'}}"
+
+    def chance(self, classes: int) -> float | None:
+        """Return the score of random guessing, which tables show for a diverged encoder.
+
+        Return None for a metric in which random guessing has no score, such as a loss.
+        """
+        return None if self.guesses is None else 100.0 * min(self.guesses, classes) / classes
+
+
+def held_out_name(metric: str) -> str:
+    """Return the name that a metric has on the held-out split: `semi.valid.top1` for `semi.top1`."""
+    evaluation, _, what = metric.partition(".")
+    return f"{evaluation}.valid.{what}"
+
+
+def with_held_out(*metrics: Metric) -> tuple[Metric, ...]:
+    """Return the metrics of an evaluation that compares candidates, followed by the same on the held-out split."""
+    held_out = (replace(one, name=held_out_name(one.name), title=f"{one.title}, held out") for one in metrics)
+    return (*metrics, *held_out)
+
+
+METRICS: dict[str, Metric] = {
+    metric.name: metric
     for metric in (
+        # pretraining
+        Metric("pretrain.top1", "Top-1", "percent", 1, guesses=1),
+        Metric("pretrain.top5", "Top-5", "percent", 1, guesses=5),
+        Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
+        Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
+        *with_held_out(
+            # linear
+            Metric("linear_imagenet.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("linear_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+            Metric("linear_places365.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("linear_raft.top1", "Top-1", "percent", 2, guesses=1),
+            # knn
+            Metric("knn_imagenet.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("knn_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+            # logistic
+            Metric("transfer.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("transfer.mean_per_class", "Mean per class", "percent", 1, guesses=1),
+            Metric("transfer.map11", "11-point mAP", "percent", 1),
+            # finetune
+            Metric("semi.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("semi.top5", "Top-5", "percent", 1, guesses=5),
+            Metric("finetune.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("finetune.top5", "Top-5", "percent", 1, guesses=5),
+            # segmentation
+            Metric("segmentation.miou", "mIoU", "percent", 1),
+        ),
+        # detection
+        Metric("detection.ap50", "AP50", "percent", 1),
+        # depth
+        Metric("depth.pct_1.25", "pct < 1.25", "percent", 1),
+        Metric("depth.pct_1.25_2", "pct < 1.25²", "percent", 1),
+        Metric("depth.pct_1.25_3", "pct < 1.25³", "percent", 1),
+        Metric("depth.rms", "rms", "1", 3, higher_is_better=False),
+        Metric("depth.rel", "rel", "1", 3, higher_is_better=False),
+        # facts about views and datasets, which need no run
         Metric("views.t", "T", "share", 1),
         Metric("views.t_prime", "T'", "share", 1),
         Metric("split.classes", "Classes", "count", 0),
@@ -18,4 +96,4 @@ METRICS.update(
         Metric("split.valid", "Valid", "count", 0),
         Metric("split.test", "Test", "count", 0),
     )
-)
+}

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from typing import Literal, TypeVar
+
+from harness.specs.base import neutral
 
 Loss = TypeVar("Loss", bound=Callable[..., object])
 Range = tuple[float | None, float | None]  # the lowest and the highest allowed value; None for no limit
@@ -32,3 +36,27 @@ def method(
 
     """
     return lambda loss: loss
+
+
+SETTINGS = "objective.settings"  # the setting that contains the values of the loss function's own parameters
+
+
+def limits(allowed: Range) -> tuple[float, float]:
+    """Return the ends of a range, with infinity where it has no limit."""
+    low, high = allowed
+    return -math.inf if low is None else low, math.inf if high is None else high
+
+
+@dataclass(frozen=True, kw_only=True)
+class MethodSource:
+    """The identity of a user's own method: its function `name`, and the hash of the Python file with this function.
+
+    interface: a number that changes if methods get other arguments.
+    bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
+    """
+
+    interface: Literal[1]
+    name: str
+    sha256: str
+    bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+    loss_range: Range = neutral((None, None))

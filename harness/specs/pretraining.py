@@ -12,84 +12,14 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, ClassVar, Literal, Self
 
-from harness.specs.base import Metric, Norm, Run, Spec, Subject, register
+from harness.specs.base import Norm, Precision, Run, Spec, Subject, neutral
 from harness.specs.costs import KEPT, PARAMETER_BYTES, Costs, Form, Work, passing
 from harness.specs.datasets import DATASETS
-from harness.specs.own_method import Range
+from harness.specs.own_method import MethodSource
+from harness.specs.views import Views
 
-# harness/training/precision.py explains what each precision means
-Precision = Literal["float32", "tf32", "bfloat16", "float64"]
-# the precisions for networks that cannot compute in bfloat16 or float64
-Products = Literal["float32", "tf32"]
-# the smallest image size in pixels at which blur has an effect; below this size, its kernel is a single pixel
-SMALLEST_BLURRED = 20
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
 REHEARSED_EPOCHS = 2
-
-
-def neutral(value: Any) -> Any:
-    """Declare a setting that was added after runs had been recorded; `value` is its default.
-
-    Run keys ignore settings that have this default value, so the keys of older runs stay valid.
-    """
-    return field(default=value, metadata={"neutral": value})
-
-
-@dataclass(frozen=True, kw_only=True)
-class View:
-    """The probabilities and ranges of the random augmentations of a view, as in a column of the paper's Table 6.
-
-    Attributes:
-        operations: the number of operations of RandAugment that are applied to the crop, before all other
-            augmentations.
-        magnitude: the strength of RandAugment's operations, from 0 to 30.
-
-    """
-
-    crop_area: tuple[float, float]
-    flip: float
-    jitter: float
-    brightness: float
-    contrast: float
-    saturation: float
-    hue: float
-    grayscale: float
-    blur: float
-    blur_sigma: tuple[float, float]
-    solarize: float
-    operations: int = neutral(0)
-    magnitude: int = neutral(0)
-
-    def canonical(self) -> View:
-        """Reset the parameters of all operations that the view never applies, because they have no effect."""
-        view = self
-        if view.jitter == 0.0:
-            view = replace(view, brightness=0.0, contrast=0.0, saturation=0.0, hue=0.0)
-        if view.operations == 0:
-            view = replace(view, magnitude=0)
-        return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
-
-    def acting(self, image_size: int, grey: bool) -> View:
-        """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
-
-        Changing the saturation or hue of a grey pixel has no effect, and conversion to grayscale only multiplies the
-        pixel by 0.9999.
-        """
-        view = self
-        if image_size < SMALLEST_BLURRED:
-            view = replace(view, blur=0.0)
-        if grey:
-            jitter = view.jitter if view.brightness or view.contrast else 0.0
-            view = replace(view, jitter=jitter, saturation=0.0, hue=0.0, grayscale=0.0)
-        return view
-
-
-@dataclass(frozen=True, kw_only=True)
-class Views:
-    """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'."""
-
-    first: View
-    second: View
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -135,21 +65,6 @@ class Model:
     output_norm: bool = neutral(False)
     predictor_start: Literal["random", "identity"] = neutral("random")
     initial_scale: float = neutral(1.0)
-
-
-@dataclass(frozen=True, kw_only=True)
-class MethodSource:
-    """The identity of a user's own method: its function `name`, and the hash of the Python file with this function.
-
-    interface: a number that changes if methods get other arguments.
-    bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
-    """
-
-    interface: Literal[1]
-    name: str
-    sha256: str
-    bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
-    loss_range: Range = neutral((None, None))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -238,7 +153,6 @@ class Schedule:
     decay: Literal["cosine", "none"] = neutral("cosine")
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Pretrain(Subject, Run):
     """The complete settings of a pretraining."""
@@ -254,12 +168,6 @@ class Pretrain(Subject, Run):
     precision: Precision = neutral("float32")
 
     pretrains: ClassVar[bool] = True
-    metrics: ClassVar[tuple[Metric, ...]] = (
-        Metric("pretrain.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("pretrain.top5", "Top-5", "percent", 1, guesses=5),
-        Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
-        Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
-    )
 
     def canonical(self) -> Self:
         objective, model = self.objective, self.model
@@ -359,55 +267,3 @@ class Pretrain(Subject, Run):
 
 def _mlp(widths: tuple[int, ...]) -> int:
     return sum(a * b for a, b in pairwise(widths))
-
-
-@register
-@dataclass(frozen=True, kw_only=True)
-class RandomEncoder(Subject):
-    """An encoder with random initial weights, which is not trained.
-
-    Tables show the result of an untrained encoder for comparison.
-    """
-
-    kind: Literal["random"]
-    encoder: str
-    width: int
-    norm: Norm
-    seed: int
-
-    @property
-    def architecture(self) -> tuple[str, int, Norm]:
-        return self.encoder, self.width, self.norm
-
-    @property
-    def initial_seed(self) -> int:
-        return self.seed
-
-
-@register
-@dataclass(frozen=True, kw_only=True)
-class Imported(Subject):
-    """An imported encoder, which was trained by another project and uses batch norm.
-
-    Attributes:
-        encoder: the name of one of our encoders, or a text that describes the layers of another encoder.
-        padding, inputs: how convolutions pad images, and how pixels are scaled; see
-            harness.interop.conventions.
-
-    """
-
-    kind: Literal["imported"]
-    encoder: str
-    width: int
-    padding: Literal["torch", "same", "same_pool"]
-    tensors_sha256: str
-    inputs: Literal["normalised", "unit"] = neutral("normalised")
-
-    imported: ClassVar[bool] = True
-
-    @property
-    def architecture(self) -> tuple[str, int, Norm]:
-        return self.encoder, self.width, "batch"
-
-    def seeded(self, seed: int) -> Self:
-        return self

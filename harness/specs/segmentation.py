@@ -8,13 +8,12 @@ from typing import Any, ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import validation
-from harness.specs.base import Metric, SceneData, Spec, register
+from harness.specs.base import Products, Spec, neutral
 from harness.specs.choice import CandidateSpec, Grid
 from harness.specs.costs import Costs, Network
-from harness.specs.pretraining import Products, neutral
+from harness.specs.evaluation_data import SceneData
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class Segmentation(CandidateSpec):
     """Trains a segmentation network, and scores it by mean IoU on held-out images to compare learning rates.
@@ -44,8 +43,6 @@ class Segmentation(CandidateSpec):
     precision: Products = neutral("float32")
 
     kept: ClassVar[float] = 1.2  # activation memory as a multiple of the encoder's; the head has large feature maps
-    trainer: ClassVar[str] = "harness.evaluation.segmentation.SegmentationTraining"
-    metrics: ClassVar[tuple[Metric, ...]] = (Metric("segmentation.miou", "mIoU", "percent", 1),)
 
     def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
         form = self.form(others, self.crop)
@@ -53,7 +50,6 @@ class Segmentation(CandidateSpec):
         return Network(form, network.parameters, forward)
 
 
-@register
 @dataclass(frozen=True, kw_only=True)
 class SegmentationGrid(Grid):
     """The content of a file in experiments/evaluations with kind `segmentation`.
@@ -77,6 +73,8 @@ class SegmentationGrid(Grid):
     retrain: Literal["train+valid"]
     seed: int
     precision: Products = neutral("float32")
+
+    candidate_class: ClassVar[type[CandidateSpec]] = Segmentation
 
     def tried(self) -> Iterator[dict[str, Any]]:
         return ({"learning_rate": learning_rate} for learning_rate in self.learning_rates)

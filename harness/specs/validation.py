@@ -10,10 +10,11 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from harness.config.method_file import SETTINGS, limits
 from harness.core.from_dict import StructureError
 from harness.specs.datasets import DATASETS, RecordType
-from harness.specs.pretraining import Objective, OptimizerSpec, Pretrain, Schedule, View
+from harness.specs.own_method import SETTINGS, limits
+from harness.specs.pretraining import Objective, OptimizerSpec, Pretrain, Schedule
+from harness.specs.views import View
 
 WIDEST = 4  # the largest width in Table 9; wider encoders are not implemented, and their costs are unknown
 

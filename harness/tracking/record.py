@@ -22,7 +22,8 @@ from harness.config.method_file import COPY, SOURCES
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_json, write_whole
 from harness.core.from_dict import structure
-from harness.specs.base import Spec, spec_from
+from harness.specs.base import Spec
+from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 

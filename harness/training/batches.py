@@ -24,7 +24,8 @@ from harness.data.loading.dense_loader import Scenes
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import Stream
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import Pretrain, View
+from harness.specs.pretraining import Pretrain
+from harness.specs.views import View
 from harness.training.distributed import Ranks, from_all_ranks
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from harness.core.devices import compiles_kernels, missing_compiler
 from harness.models.byol_networks import MLP
 from harness.models.norm import norms
 from harness.models.resnet import Basic, Bottleneck, ResNet, Stem
-from harness.specs.pretraining import Precision
+from harness.specs.base import Precision
 from harness.training.distributed import from_all_ranks
 from harness.training.precision import networks_precision
 from harness.training.state import State, SupervisedState

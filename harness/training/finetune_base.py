@@ -7,8 +7,8 @@ from typing import Any, Generic, TypeVar
 
 from torch import nn
 
-from harness.specs.base import Tuning
-from harness.specs.pretraining import OptimizerSpec, Precision
+from harness.specs.base import Precision, Tuning
+from harness.specs.pretraining import OptimizerSpec
 from harness.training.batches import StreamFeed, noise
 from harness.training.compilation import all_ranks_compile, compile_trained
 from harness.training.optimizers import build_optimizer

@@ -14,9 +14,9 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from harness.config.method_file import limits
 from harness.methods.supervised import least_loss
 from harness.specs.datasets import DATASETS
+from harness.specs.own_method import limits
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
 from harness.training.state import State, SupervisedState

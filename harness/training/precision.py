@@ -16,8 +16,7 @@ from torch import Tensor, nn
 
 from harness.core.devices import computes_bfloat16
 from harness.core.errors import ConfigError
-from harness.specs.base import Spec
-from harness.specs.pretraining import Precision
+from harness.specs.base import Precision, Spec
 
 M_TRIM_THRESHOLD, M_MMAP_MAX = -1, -4  # the values of these constants in the C header malloc.h
 

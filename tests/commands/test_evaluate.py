@@ -17,7 +17,7 @@ from harness.config.sweeps import sweep_folder
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.site import read_site
-from harness.specs.pretraining import Imported
+from harness.specs.imported import Imported
 from harness.tracking.record import Record, write_spec
 from tests.support import GOLDEN_FOLDER
 

@@ -15,7 +15,7 @@ from torch import nn
 
 from harness.cli import main
 from harness.config.expand import expand
-from harness.execution.active_run import load_encoder
+from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
 from harness.tracking.record import Record, Runs, write_spec

@@ -16,7 +16,8 @@ from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.specs.linear import Linear
 from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
+from harness.specs.untrained import RandomEncoder
 from tests.support import CHECKOUT
 
 Edit = Callable[[str, str, str], None]

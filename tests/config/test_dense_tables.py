@@ -12,11 +12,11 @@ from harness.config.declarations import profile_names
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
-from harness.specs.base import spec_from
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import Depth
 from harness.specs.detection import Detection
+from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
 from harness.specs.segmentation import Segmentation

@@ -13,8 +13,8 @@ from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
 from harness.specs.choice import Choice
-from harness.specs.pretraining import RandomEncoder
 from harness.specs.run_key import run_key
+from harness.specs.untrained import RandomEncoder
 
 
 def keys_of(expansion: Expansion) -> list[tuple[str, ...]]:

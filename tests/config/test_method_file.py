@@ -9,7 +9,7 @@ import pytest
 
 from harness.config.method_file import method_settings, read_copy
 from harness.core.errors import ConfigError
-from harness.specs.pretraining import MethodSource
+from harness.specs.own_method import MethodSource
 from harness.specs.run_key import plain
 
 HEAD = "from harness.methods import method\n"

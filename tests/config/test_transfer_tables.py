@@ -11,7 +11,8 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
+from harness.specs.untrained import RandomEncoder
 
 
 def _layout(table: str) -> TableLayout:

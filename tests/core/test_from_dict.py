@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand
 from harness.core.from_dict import StructureError, structure, unknown, yaml_number
-from harness.specs.base import Spec, spec_from
+from harness.specs.base import Spec
+from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from harness.specs.pretraining import View
+from harness.specs.views import View
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
-from harness.specs.base import FinetuneData
+from harness.specs.evaluation_data import FinetuneData
 from harness.specs.finetune import Finetune
 from harness.tracking.record import Runs
 

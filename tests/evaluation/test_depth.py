@@ -25,9 +25,9 @@ from harness.evaluation.seal import Seal
 from harness.models.norm import commit
 from harness.models.pixel_networks import FILTERS
 from harness.models.resnet import ResNet
-from harness.specs.base import SceneData
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import Depth
+from harness.specs.evaluation_data import SceneData
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run

@@ -26,9 +26,9 @@ from harness.evaluation.seal import Seal
 from harness.models.faster_rcnn import Detections
 from harness.models.norm import commit, set_momentum
 from harness.models.resnet import ResNet
-from harness.specs.base import SceneData
 from harness.specs.datasets import DATASETS
 from harness.specs.detection import Detection
+from harness.specs.evaluation_data import SceneData
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated

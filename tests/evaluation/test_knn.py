@@ -16,8 +16,8 @@ from harness.evaluation.knn import Bank
 from harness.evaluation.seal import Scores, Seal
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
+from harness.specs.evaluation_data import FrozenData
 from harness.specs.knn import Knn
-from harness.specs.logistic import FrozenData
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
 from tests.support.centre_features import features_of

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand
 from harness.evaluation.seal import Candidate, Seal, SealError, choose, held_out, names, select
-from harness.specs.base import SceneData
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
+from harness.specs.evaluation_data import SceneData
 from harness.specs.finetune import Finetune
 from harness.specs.segmentation import Segmentation
 from harness.training.distributed import Ranks

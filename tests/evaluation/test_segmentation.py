@@ -24,8 +24,8 @@ from harness.data.storage.targets import VOID, decode_mask
 from harness.evaluation.segmentation import SegmentationTraining
 from harness.models.norm import commit
 from harness.models.resnet import ResNet
-from harness.specs.base import SceneData
 from harness.specs.datasets import DATASETS
+from harness.specs.evaluation_data import SceneData
 from harness.specs.segmentation import Segmentation
 from harness.training import invariants, loop
 from harness.training.distributed import Ranks

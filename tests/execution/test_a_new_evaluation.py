@@ -1,10 +1,8 @@
-"""Check that one Python file and one YAML file are enough to add an evaluation whose results appear in a table."""
+"""Check that a spec, a runner, their lines in four tables and a YAML file are enough to add an evaluation."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -12,10 +10,13 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand
 from harness.execution.context import RunContext
+from harness.execution.evaluate import RUNNERS
 from harness.execution.run import execute
-from harness.specs.base import DECLARATIONS, METRICS, kinds, register
+from harness.specs.kinds import EVALUATION_CONFIGS, KINDS
+from harness.specs.metrics import METRICS, Metric
 from harness.tracking.record import Runs, write_spec
 from tests.support import copy_declarations
+from tests.support.runs.nearest_mean import NearestMean, run_nearest_mean
 
 EVALUATION = """
 kind: nearest_mean
@@ -45,18 +46,15 @@ source: none
 
 
 @pytest.fixture
-def _registered() -> Iterator[None]:
-    """Register the toy evaluation for one test; for real evaluations, this happens when their file is loaded."""
-    registries = (kinds(), DECLARATIONS, METRICS)
-    before = [dict(registry) for registry in registries]
-    register(import_module("tests.support.runs.nearest_mean").NearestMean)
-    yield
-    for registry, known in zip(registries, before, strict=True):
-        registry.clear()
-        registry.update(known)
+def _listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Add the lines that a real evaluation gets in specs/kinds.py, specs/metrics.py and execution/evaluate.py."""
+    monkeypatch.setitem(KINDS, "nearest_mean", NearestMean)
+    monkeypatch.setitem(EVALUATION_CONFIGS, "nearest_mean", NearestMean)
+    monkeypatch.setitem(METRICS, "toy.top1", Metric("toy.top1", "Nearest mean", "percent", 1, guesses=1))
+    monkeypatch.setitem(RUNNERS, "nearest_mean", run_nearest_mean)
 
 
-@pytest.mark.usefixtures("_registered")
+@pytest.mark.usefixtures("_listed")
 def test_a_toy_evaluation_from_its_cell_to_its_number(
     tmp_path: Path, data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -23,8 +23,9 @@ from harness.specs.base import Spec
 from harness.specs.choice import Choice
 from harness.specs.linear import Linear
 from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record, Runs, write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import on_two_ranks

@@ -22,15 +22,16 @@ from harness.data.augmentation.random_params import Draws, centre
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.seal import held_out
-from harness.execution.active_run import load_encoder
 from harness.execution.context import RunContext
+from harness.execution.encoders import load_encoder
 from harness.execution.run import execute
 from harness.models.byol_networks import classifier
 from harness.specs.choice import Choice
 from harness.specs.finetune import Finetune
 from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.code_digest import code_digest
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, read_spec, write_spec

@@ -17,8 +17,9 @@ from harness.execution.context import online_classifier, online_knn
 from harness.execution.standalone import train
 from harness.planning.site import read_site
 from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Runs
 from tests.support import CHECKOUT
 

@@ -12,7 +12,7 @@ from harness.core.from_dict import structure
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
 from harness.planning.site import Site
-from harness.specs.pretraining import Imported
+from harness.specs.imported import Imported
 from harness.specs.run_key import run_key
 from harness.tracking.record import Runs
 

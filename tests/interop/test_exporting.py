@@ -18,8 +18,8 @@ from harness.core.errors import ConfigError
 from harness.interop.exporting import export_encoder
 from harness.models.resnet import ResNet
 from harness.planning.site import Site
-from harness.specs.base import spec_from
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.kinds import spec_from
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key

@@ -19,8 +19,8 @@ from torchvision.transforms.v2 import functional as F
 from harness.config.declarations import named_file
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.execution.active_run import load_encoder
 from harness.execution.context import RunContext
+from harness.execution.encoders import load_encoder
 from harness.execution.run import execute
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
@@ -35,9 +35,11 @@ from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.footer import footer_lines
 from harness.scheduling.driver import check_imported
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.imported import Imported
 from harness.specs.linear import Linear
-from harness.specs.pretraining import Imported, Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.garbage_collection import rubbish, unnamed
 from harness.tracking.record import Runs, read_spec, write_spec
 from harness.tracking.store import MemoryStore

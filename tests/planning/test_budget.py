@@ -22,8 +22,10 @@ from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, Planned, make_plan
 from harness.specs.base import Spec
 from harness.specs.costs import Form
-from harness.specs.pretraining import Imported, RandomEncoder, Subject
+from harness.specs.imported import Imported
+from harness.specs.pretraining import Subject
 from harness.specs.run_key import plain, run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record, Runs
 
 MACHINE = machine_named("h100", "here")

@@ -27,8 +27,9 @@ from harness.specs.depth import Depth
 from harness.specs.detection import REGIONS, Detection
 from harness.specs.linear import Linear
 from harness.specs.logistic import PASSES
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.segmentation import Segmentation
+from harness.specs.untrained import RandomEncoder
 from harness.training.distributed import Ranks
 from harness.training.state import build_state, build_supervised
 from harness.training.step import Plan, group_loss

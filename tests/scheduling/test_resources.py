@@ -21,7 +21,8 @@ from harness.planning.site import Site, read_site
 from harness.planning.workers import SMALL_UPDATE_FLOPS
 from harness.scheduling.capacity import Demand, Rehearsed, choices, demands
 from harness.specs.costs import Form
-from harness.specs.logistic import FrozenData, Logistic, Strengths
+from harness.specs.evaluation_data import FrozenData
+from harness.specs.logistic import Logistic, Strengths
 
 WHOLE = Demand(workers=1, cpus=8, gpu=1.0)
 QUARTER = Demand(workers=1, cpus=2, gpu=0.25)

@@ -15,7 +15,8 @@ from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import draw
 from harness.data.readers.digits import digits
-from harness.specs.pretraining import SMALLEST_BLURRED, Pretrain
+from harness.specs.pretraining import Pretrain
+from harness.specs.views import SMALLEST_BLURRED
 
 IMAGES = 64
 

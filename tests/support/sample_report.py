@@ -18,8 +18,8 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
-from harness.specs.pretraining import RandomEncoder
 from harness.specs.run_key import plain
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import Point
 from harness.tracking.record import Record, State
 from harness.tracking.store import Stored

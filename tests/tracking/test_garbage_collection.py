@@ -19,8 +19,9 @@ from harness.core.file_io import process_space
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.plan import status
+from harness.specs.imported import Imported
 from harness.specs.linear import Linear
-from harness.specs.pretraining import Imported, Pretrain
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt

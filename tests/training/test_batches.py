@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import View
+from harness.specs.views import View
 from harness.training import batches
 from harness.training.batches import Feed, LookAhead, StreamFeed, TrainingBatch
 from harness.training.distributed import Ranks

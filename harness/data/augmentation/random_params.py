@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.data.augmentation import philox
-from harness.specs.pretraining import View
+from harness.specs.views import View
 
 Integers = NDArray[np.int64]
 Floats = NDArray[np.float64]

@@ -6,7 +6,7 @@ from dataclasses import fields
 
 from harness.config.expand import expand
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
-from harness.specs.pretraining import View
+from harness.specs.views import View
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric
 

@@ -16,9 +16,8 @@ from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import LabelValue, PaperNumber, Row, TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.specs.base import held_out_name
 from harness.specs.datasets import DATASETS
-from harness.specs.metrics import METRICS
+from harness.specs.metrics import METRICS, held_out_name
 
 METHOD_COLUMN = "method"  # the column that names recipes and own methods
 ENCODER_COLUMN = "encoder"  # the column that names imported encoders

@@ -14,7 +14,7 @@ from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import Draws, centre, crop_flip, draw, unchanged
-from harness.specs.pretraining import View
+from harness.specs.views import View
 from tests.support import GOLDEN_FOLDER
 
 Channels = tuple[float, float, float]

@@ -11,7 +11,7 @@ import torch
 from harness.data.augmentation import augment
 from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import ORDERS, Draws, draw
-from harness.specs.pretraining import View
+from harness.specs.views import View
 from tests.support import GOLDEN_FOLDER
 
 colour = pytest.importorskip("harness.data.augmentation.augment_numba", exc_type=ImportError)

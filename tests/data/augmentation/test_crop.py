@@ -10,7 +10,7 @@ import torch
 
 from harness.data.augmentation.crop import crop_and_resize, crop_and_resize_float
 from harness.data.augmentation.random_params import Draws, draw, unchanged
-from harness.specs.pretraining import View
+from harness.specs.views import View
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER

@@ -16,7 +16,7 @@ from harness.config.declarations import project_root
 from harness.core.from_dict import structure
 from harness.data.augmentation import randaugment
 from harness.data.augmentation.random_params import OPERATIONS, Draws, centre, centre_whole, crop_flip, draw
-from harness.specs.pretraining import View, Views
+from harness.specs.views import View, Views
 
 MANY = 20_000
 RANGES = {

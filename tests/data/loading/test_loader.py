@@ -26,7 +26,7 @@ from harness.data.loading.torch_reader import TorchReader
 from harness.data.raw_files.synthetic import jpeg, picture
 from harness.data.storage.beton import Beton, Sample, write
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import View
+from harness.specs.views import View
 
 pytestmark = [pytest.mark.ffcv, pytest.mark.timeout(120)]
 BATCH, SIZE, IMAGES = 16, 32, 100

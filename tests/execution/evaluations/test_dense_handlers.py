@@ -20,9 +20,9 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import CandidateSpec
 from harness.specs.depth import Depth
 from harness.specs.detection import Detection
-from harness.specs.pretraining import RandomEncoder
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import Segmentation
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record, Runs, write_spec
 
 pytestmark = pytest.mark.timeout(180)

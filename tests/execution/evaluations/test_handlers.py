@@ -15,15 +15,16 @@ import torch
 from safetensors.torch import save_file
 
 from harness.data.preparation.prepare import prepare
-from harness.execution.active_run import build_encoder
 from harness.execution.context import RunContext
+from harness.execution.encoders import build_encoder
 from harness.execution.run import execute
 from harness.execution.standalone import train
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import Linear
 from harness.specs.logistic import Logistic, Strengths
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FEATURES, Record, Runs, write_spec
 from tests.support.processes import Child

@@ -18,15 +18,16 @@ import torch.multiprocessing
 
 from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.seal import Seal, Selection
-from harness.execution import active_run, run, run_observer
+from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import device_seconds
 from harness.planning.machines import machine_named
 from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.attempt import begin
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, Runs, write_spec
@@ -153,8 +154,8 @@ def test_the_shared_encoder_is_compiled_once(
         compiled.append(encoder)
         return encoder
 
-    monkeypatch.setattr(run, "all_ranks_compile", lambda *_: True)
-    monkeypatch.setattr(run, "compile_encoder", compile_encoder)
+    monkeypatch.setattr(evaluate, "all_ranks_compile", lambda *_: True)
+    monkeypatch.setattr(evaluate, "compile_encoder", compile_encoder)
     keys = [put(runs, spec) for spec in (plain, clipped)]
     assert execute(keys[0], place, keys[1:]).state == "done"
     assert len(compiled) == 1
@@ -308,7 +309,7 @@ def test_an_error_in_the_shared_pass_is_recorded_for_all(
     """Check that an error in the joint training of two evaluations is in both records, and that a retry trains both."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     with monkeypatch.context() as patch:
-        patch.setattr(run, "load_encoder", lambda *_: (_ for _ in ()).throw(FileNotFoundError("no encoder")))
+        patch.setattr(evaluate, "load_encoder", lambda *_: (_ for _ in ()).throw(FileNotFoundError("no encoder")))
         with pytest.raises(FileNotFoundError):
             execute(keys[0], place, keys[1:])
     for key in keys:

@@ -12,14 +12,14 @@ import pytest
 from harness.data.preparation.prepare import prepare
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.segmentation import SegmentationTraining
-from harness.execution.active_run import load_encoder
 from harness.execution.context import RunContext
+from harness.execution.encoders import load_encoder
 from harness.execution.run import execute
-from harness.specs.base import SceneData
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import RandomEncoder
+from harness.specs.evaluation_data import SceneData
 from harness.specs.segmentation import Segmentation
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import NETWORK, Record, Runs, read_spec, write_spec
 from harness.training.distributed import Ranks
 

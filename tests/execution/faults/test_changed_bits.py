@@ -13,8 +13,8 @@ import pytest
 
 from harness.core.errors import DataError
 from harness.data.storage.beton import Beton
-from harness.execution.active_run import build_encoder
 from harness.execution.context import RunContext
+from harness.execution.encoders import build_encoder
 from harness.execution.run import execute
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain

@@ -20,8 +20,9 @@ from harness.execution.run import execute
 from harness.execution.standalone import train
 from harness.planning.plan import status
 from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
+from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, write_spec
 from harness.training.loop import Stopped

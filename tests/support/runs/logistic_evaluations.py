@@ -16,7 +16,8 @@ from harness.evaluation.logistic import Solver, TransferEvaluation
 from harness.evaluation.logistic_regression.solver import Fit
 from harness.models.resnet import ResNet
 from harness.specs.datasets import Facts
-from harness.specs.logistic import FrozenData, Logistic, Strengths
+from harness.specs.evaluation_data import FrozenData
+from harness.specs.logistic import Logistic, Strengths
 from harness.training import loop
 from harness.training.distributed import Ranks, world_and_rank
 from tests.support.sklearn_solver import fit_path_sklearn

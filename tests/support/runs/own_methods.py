@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.method_file import method_settings
-from harness.specs.pretraining import MethodSource, Pretrain
+from harness.specs.own_method import MethodSource
+from harness.specs.pretraining import Pretrain
 from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import pretrain
 

@@ -9,7 +9,8 @@ import torch
 from torch import Tensor
 
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Data, Model, Objective, OptimizerSpec, Pretrain, Schedule, View, Views
+from harness.specs.pretraining import Data, Model, Objective, OptimizerSpec, Pretrain, Schedule
+from harness.specs.views import View, Views
 
 SIZE = 16
 IMAGES = 64

@@ -16,7 +16,8 @@ from torch.nn import functional as F
 
 from harness.models.norm import BatchNorm
 from harness.models.resnet import recompute
-from harness.specs.pretraining import Precision, Pretrain
+from harness.specs.base import Precision
+from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.precision import networks_precision

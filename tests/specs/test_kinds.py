@@ -1,11 +1,13 @@
-"""Test the errors for a run's settings with an unknown `kind` or without a field that their `kind` needs."""
+"""Check the tables from `kind` to class, and the conversion of a mapping to the spec of its kind."""
 
 from __future__ import annotations
+
+from typing import get_args, get_type_hints
 
 import pytest
 
 from harness.core.from_dict import StructureError
-from harness.specs.base import spec_from
+from harness.specs.kinds import EVALUATION_CONFIGS, KINDS, spec_from
 
 
 def test_an_unknown_kind_is_refused() -> None:
@@ -16,3 +18,9 @@ def test_an_unknown_kind_is_refused() -> None:
         spec_from({"kind": "random"})
     with pytest.raises(StructureError, match="kind: None is not a kind of run"):
         spec_from([])
+
+
+def test_every_class_is_listed_under_its_own_kind() -> None:
+    """Check that the tables agree with the field `kind` of their classes."""
+    for kind, cls in (*KINDS.items(), *EVALUATION_CONFIGS.items()):
+        assert get_args(get_type_hints(cls)["kind"]) == (kind,)

@@ -1,0 +1,34 @@
+"""Build the encoder that a spec describes, and load its weights."""
+
+from __future__ import annotations
+
+import torch
+
+from harness.interop.infer_architecture import Conventions, build
+from harness.models.resnet import ResNet
+from harness.models.tensor_files import load_tensors
+from harness.specs.base import Subject
+from harness.specs.imported import Imported
+from harness.tracking.record import Runs, read_spec
+
+
+def load_encoder(runs: Runs, key: str) -> ResNet:
+    """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
+    spec = read_spec(runs, key, Subject)
+    if spec.initial_seed is not None:
+        torch.manual_seed(spec.initial_seed)
+        return build_encoder(spec)
+    encoder = build_encoder(spec)
+    remedy, sha256 = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again", None
+    if isinstance(spec, Imported):
+        remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
+    encoder.load_state_dict(load_tensors(runs.folder(key) / "encoder.safetensors", remedy, sha256))
+    return encoder
+
+
+def build_encoder(spec: Subject) -> ResNet:
+    """Build the encoder that a spec describes, without loading its weights."""
+    # an imported encoder may differ from ours in its architecture, and in how it scales and pads images
+    if isinstance(spec, Imported):
+        return build(spec.encoder, spec.width, Conventions(spec.padding, spec.inputs))
+    return ResNet(*spec.architecture)

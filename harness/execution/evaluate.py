@@ -1,0 +1,187 @@
+"""Execute an evaluation: `RUNNERS`, at the end of this file, names the function for each kind.
+
+A runner joins a spec (harness/specs) with the code that computes it (harness/evaluation). It loads the encoder, gives
+the evaluation its dataset and its files, and returns the final record of the run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Any
+
+import torch
+
+from harness.evaluation import knn
+from harness.evaluation.depth import DepthTraining
+from harness.evaluation.detection import DetectionTraining
+from harness.evaluation.feature_cache import FeatureStore
+from harness.evaluation.finetune import Finetuning, saved
+from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.logistic import TransferEvaluation
+from harness.evaluation.logistic_regression.solver import fit_path
+from harness.evaluation.seal import Candidate, Scores, Seal, choose, held_out, names
+from harness.evaluation.segmentation import SegmentationTraining
+from harness.execution.active_run import ActiveRun
+from harness.execution.encoders import build_encoder, load_encoder
+from harness.specs.base import Subject
+from harness.specs.choice import Choice, candidate
+from harness.specs.depth import Depth
+from harness.specs.detection import Detection
+from harness.specs.finetune import Finetune
+from harness.specs.knn import Knn
+from harness.specs.linear import Linear
+from harness.specs.logistic import Logistic
+from harness.specs.segmentation import Segmentation
+from harness.tracking.record import FEATURES, FINISHED, NETWORK, Record, Runs, read_spec
+from harness.training import loop
+from harness.training.batches import noise
+from harness.training.compilation import all_ranks_compile, compile_encoder
+from harness.training.loop import Diverged
+
+
+def run_linear(run: ActiveRun, _spec: Linear) -> Record:
+    """Train and test the classifiers of a linear evaluation that shares its features with no other run."""
+    ((_, record),) = run_linear_group([run])
+    return record
+
+
+def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Record]]:
+    """Train linear evaluations on the same batches; yield each run with its record as soon as it has ended.
+
+    Each evaluation writes its checkpoints, metrics, best candidate and scores to its own folder, with the same content
+    as if it were trained separately.
+    """
+    first, shared = group[0], group[0].spec.features
+    assert shared is not None, "only evaluations that share features are trained together"
+    ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
+    if all_ranks_compile(ranks.device, first.observer.note):
+        view = noise((ranks.plan.microbatch, 3, *2 * [shared.image_size]), 0, ranks.device, torch.float32)
+        encoder = compile_encoder(encoder.to(ranks.device).eval(), view, shared.precision)
+    unfinished: dict[loop.Training, tuple[ActiveRun, LinearEvaluation]] = {}
+    with ExitStack() as cleanup:
+        _share_time(group)
+        for run in group:
+            assert isinstance(run.spec, Linear), "only linear evaluations share features"
+            task = LinearEvaluation(run.spec, encoder, first.dataset, ranks)
+            cleanup.callback(task.close)
+            unfinished[run.training(task)] = run, task
+        for training, divergence in loop.together(list(unfinished)):
+            run, _ = unfinished.pop(training)
+            yield run, run.diverged(divergence)
+            _share_time([other for other, _ in unfinished.values()])
+        while unfinished:
+            run, task = unfinished.pop(next(iter(unfinished)))
+            yield run, run.done(task.score(Seal(run.folder)), run.spent(task.total))
+            _share_time([other for other, _ in unfinished.values()])
+
+
+def _share_time(unfinished: Sequence[ActiveRun]) -> None:
+    """From now on, divide the elapsed time equally among these runs."""
+    for run in unfinished:
+        run.observer.share(len(unfinished))
+
+
+def run_knn(run: ActiveRun, spec: Knn) -> Record:
+    """Choose the number of neighbours, and test it."""
+    encoder = load_encoder(run.runs, spec.subject)
+    return run.done(knn.evaluate(spec, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
+
+
+def run_logistic(run: ActiveRun, spec: Logistic) -> Record:
+    """Compute the features and fit classifiers to them; if another run has stored the same features, use those."""
+    folder, encoder = run.runs.folder(spec.subject) / FEATURES, load_encoder(run.runs, spec.subject)
+    store = FeatureStore(folder, encoder, run.dataset, spec.data.image_size, run.ranks, run.observer.note)
+    evaluation = TransferEvaluation(spec, store, fit_path, run.observer)
+    return run.done(evaluation.score(Seal(run.folder)), run.spent(evaluation.total))
+
+
+def run_finetune(run: ActiveRun, spec: Finetune) -> Record:
+    """Train a candidate and score it on the held-out split; save its network if that may later be tested."""
+    task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks)
+    cost = run.train(task)
+    if spec.epochs is not None and run.ranks.plan.rank == 0:
+        task.save_network(run.folder / NETWORK)
+    return run.done(Scores(task.results(), {}), cost)
+
+
+def run_segmentation(run: ActiveRun, spec: Segmentation) -> Record:
+    """Train a candidate and score it on the held-out split."""
+    return run.trained(SegmentationTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+
+
+def run_detection(run: ActiveRun, spec: Detection) -> Record:
+    """Train a detector and test it."""
+    return run.trained(DetectionTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+
+
+def run_depth(run: ActiveRun, spec: Depth) -> Record:
+    """Train a depth network and test it."""
+    return run.trained(DepthTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+
+
+def run_choice(run: ActiveRun, spec: Choice) -> Record:
+    """Select the best candidate and test it. If all candidates have diverged, this run counts as diverged.
+
+    With `retrain`, the selection is recorded, and the best candidate is then trained again on the images that
+    `retrain` names. The checkpoints of the repeated training are stored in the folder of this run. If the repeated
+    training diverges, this run counts as diverged.
+    """
+    candidates, seal, cost = _read_candidates(spec, run.runs), Seal(run.folder), dict[str, float]()
+    if all(one.score is None for one in candidates):
+        return replace(run.record, state="diverged", error=f"all {len(candidates)} candidates diverged")
+
+    def prepare_test(key: str) -> Callable[[], dict[str, float]]:
+        if spec.retrain is None:
+            return _load_saved_candidate(run, key)
+        best = candidate(read_spec(run.runs, key)).trained_on(spec.retrain)
+        task = CANDIDATE_TRAININGS[best.kind](best, load_encoder(run.runs, best.subject), run.dataset, run.ranks)
+        cost.update(run.train(task))
+        return lambda: task.scores(spec.data.test)
+
+    try:
+        return run.done(choose(spec, candidates, prepare_test, seal, run.ranks), cost)
+    except Diverged as divergence:
+        selection = seal.recorded() or {}
+        error = f"trained anew on {spec.retrain}, {selection.get('chosen')}: {divergence}"
+        return replace(run.record, state="diverged", error=error, selection=selection)
+
+
+def _read_candidates(spec: Choice, runs: Runs) -> list[Candidate]:
+    """Return all candidates with their held-out scores; a diverged candidate has no score."""
+    records = [runs.read(key) for key in spec.candidates]
+    for key, record in zip(spec.candidates, records, strict=True):
+        if record is None or record.state not in FINISHED:
+            raise RuntimeError(f"candidate {key} has not finished; run it first")
+    specs = [candidate(read_spec(runs, key)) for key in spec.candidates]
+    return [
+        Candidate(name, record.key, record.results[held_out(own_spec)] if record.state == "done" else None)
+        for name, own_spec, record in zip(names(specs), specs, filter(None, records), strict=True)
+    ]
+
+
+def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, float]]:
+    """Load the network that the fine-tuning `key` has saved, and return a function that tests it."""
+    spec, path = read_spec(run.runs, key, Finetune), run.runs.folder(key) / NETWORK
+    if not path.exists():
+        raise FileNotFoundError(f"{path} is missing; run `harness retire {key}`, and the next sweep trains it again")
+    return saved(spec, build_encoder(read_spec(run.runs, spec.subject, Subject)), path, run.dataset, run.ranks)
+
+
+# The runner of each kind of evaluation; harness/specs/kinds.py has the class of its spec.
+RUNNERS: dict[str, Callable[[ActiveRun, Any], Record]] = {
+    "linear": run_linear,
+    "knn": run_knn,
+    "logistic": run_logistic,
+    "finetune": run_finetune,
+    "segmentation": run_segmentation,
+    "detection": run_detection,
+    "depth": run_depth,
+    "choice": run_choice,
+}
+# The training with which `run_choice` trains the best candidate again, by the kind of the candidates.
+CANDIDATE_TRAININGS: dict[str, Callable[..., Finetuning | SegmentationTraining]] = {
+    "finetune": Finetuning,
+    "segmentation": SegmentationTraining,
+}

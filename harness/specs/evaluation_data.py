@@ -1,0 +1,50 @@
+"""Define the `data` section of evaluations: a dataset and the use of its splits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    pass
+
+
+@dataclass(frozen=True, kw_only=True)
+class EvaluationData:
+    """The dataset of an evaluation, and its splits for training, for selecting hyperparameters, and for the test."""
+
+    dataset: str
+    train: str
+    select: Literal["valid"]
+    test: Literal["test"]
+    version: int
+    split_id: str
+    store: str
+    stand_in: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class SceneData(EvaluationData):
+    """The splits of a dataset whose labels are masks, boxes or depths."""
+
+    train: Literal["train", "train+valid"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class FinetuneData(EvaluationData):
+    """The splits of a dataset, and how random crops for training are cut from its images.
+
+    `train` can also name a list with a part of the images, such as `simclr-1`, SimCLR's list with 1 %.
+    """
+
+    image_size: int
+    crop_area: tuple[float, float]
+    flip: float
+
+
+@dataclass(frozen=True, kw_only=True)
+class FrozenData(EvaluationData):
+    """The splits of a dataset; the features of each image are computed only once, from its centre."""
+
+    train: Literal["train"]
+    image_size: int

@@ -1,0 +1,30 @@
+"""Define an encoder that is evaluated with its initial weights."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+from harness.specs.base import Norm, Subject
+
+
+@dataclass(frozen=True, kw_only=True)
+class RandomEncoder(Subject):
+    """An encoder with random initial weights, which is not trained.
+
+    Tables show the result of an untrained encoder for comparison.
+    """
+
+    kind: Literal["random"]
+    encoder: str
+    width: int
+    norm: Norm
+    seed: int
+
+    @property
+    def architecture(self) -> tuple[str, int, Norm]:
+        return self.encoder, self.width, self.norm
+
+    @property
+    def initial_seed(self) -> int:
+        return self.seed

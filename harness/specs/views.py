@@ -1,0 +1,67 @@
+"""Define the random augmentations that turn an image into views."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from harness.specs.base import neutral
+
+# the smallest image size in pixels at which blur has an effect; below this size, its kernel is a single pixel
+SMALLEST_BLURRED = 20
+
+
+@dataclass(frozen=True, kw_only=True)
+class View:
+    """The probabilities and ranges of the random augmentations of a view, as in a column of the paper's Table 6.
+
+    Attributes:
+        operations: the number of operations of RandAugment that are applied to the crop, before all other
+            augmentations.
+        magnitude: the strength of RandAugment's operations, from 0 to 30.
+
+    """
+
+    crop_area: tuple[float, float]
+    flip: float
+    jitter: float
+    brightness: float
+    contrast: float
+    saturation: float
+    hue: float
+    grayscale: float
+    blur: float
+    blur_sigma: tuple[float, float]
+    solarize: float
+    operations: int = neutral(0)
+    magnitude: int = neutral(0)
+
+    def canonical(self) -> View:
+        """Reset the parameters of all operations that the view never applies, because they have no effect."""
+        view = self
+        if view.jitter == 0.0:
+            view = replace(view, brightness=0.0, contrast=0.0, saturation=0.0, hue=0.0)
+        if view.operations == 0:
+            view = replace(view, magnitude=0)
+        return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
+
+    def acting(self, image_size: int, grey: bool) -> View:
+        """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
+
+        Changing the saturation or hue of a grey pixel has no effect, and conversion to grayscale only multiplies the
+        pixel by 0.9999.
+        """
+        view = self
+        if image_size < SMALLEST_BLURRED:
+            view = replace(view, blur=0.0)
+        if grey:
+            jitter = view.jitter if view.brightness or view.contrast else 0.0
+            view = replace(view, jitter=jitter, saturation=0.0, hue=0.0, grayscale=0.0)
+        return view
+
+
+@dataclass(frozen=True, kw_only=True)
+class Views:
+    """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'."""
+
+    first: View
+    second: View
