@@ -18,41 +18,24 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-# Ray reads the environment variables in SETTINGS when it is imported; some of them turn off usage reports and the
-# progress tables that Ray prints.
-SETTINGS = {
-    "RAY_USAGE_STATS_ENABLED": "0",
-    "RAY_AIR_NEW_OUTPUT": "0",
-    "RAY_DEDUP_LOGS": "0",
-    "RAY_prestart_worker_first_driver": "0",  # processes that Ray starts in advance would never be used
-    "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.5",
-    "RAY_TRAIN_METRICS_ENABLED": "0",
-    "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
-    "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0",
-    "TUNE_DISABLE_AUTO_CALLBACK_LOGGERS": "1",
-    "TUNE_DISABLE_SIGINT_HANDLER": "1",
-    "TUNE_DISABLE_STRICT_METRIC_CHECKING": "1",
-}
-for _name, _value in SETTINGS.items():
-    os.environ.setdefault(_name, _value)
+import ray
+from ray._private import ray_constants
+from ray._private.utils import read_ray_address
+from ray.core.generated.gcs_pb2 import PlacementGroupTableData
+from ray.exceptions import GetTimeoutError, RayError, RayTaskError
+from ray.util.placement_group import PlacementGroup, remove_placement_group
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-import ray  # noqa: E402  # reads the environment variables above
-from ray._private import ray_constants  # noqa: E402
-from ray._private.utils import read_ray_address  # noqa: E402
-from ray.core.generated.gcs_pb2 import PlacementGroupTableData  # noqa: E402
-from ray.exceptions import GetTimeoutError, RayError, RayTaskError  # noqa: E402
-from ray.util.placement_group import PlacementGroup, remove_placement_group  # noqa: E402
-from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy  # noqa: E402
-
-import harness  # noqa: E402
-from harness.core.errors import (  # noqa: E402
+import harness
+from harness.core.errors import (
     ConfigError,
     first_line,
     masked,
 )
-from harness.core.parallel_map import cores  # noqa: E402
-from harness.planning.machines import GPU_MEMORY, gpus_seen, reported_resources  # noqa: E402
-from harness.tracking.lease import Owner  # noqa: E402
+from harness.core.parallel_map import cores
+from harness.planning.machines import GPU_MEMORY, gpus_seen, reported_resources
+from harness.scheduling import RAY_ENVIRONMENT
+from harness.tracking.lease import Owner
 
 CONNECT_SECONDS = 5.0
 # GREETING is the first message of an HTTP/2 connection, with an empty SETTINGS frame.
@@ -95,7 +78,7 @@ def joined(address: str | None) -> Iterator[None]:
 def _connect(address: str) -> None:
     _check_reachable(address)
     # a local Ray inherits the environment variables of this process, but the nodes of a cluster do not
-    environment = {name: os.environ[name] for name in SETTINGS}
+    environment = {name: os.environ[name] for name in RAY_ENVIRONMENT}
     try:
         ray.init(
             address=address,
