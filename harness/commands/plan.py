@@ -8,35 +8,22 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from harness.commands.arguments import (
-    add_json,
-    add_selection,
-    non_negative_hours,
-    positive_int,
-)
+from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
 from harness.commands.output import count, grid, print_grid, print_json, say
 from harness.commands.planning import name_changed, plan_of
 from harness.commands.selection import chosen_cells, expansions_of, parse_request
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
-from harness.planning.budget import (
-    ONE_AT_A_TIME,
-    Cluster,
-    Completion,
-    Purchase,
-    buy,
-    completions,
-    hours,
-    kept_bytes,
-    peak_bytes,
-    wall_hours,
-)
+from harness.planning.budget import Completion, Purchase, buy, completions
 from harness.planning.cost_model import Speed
-from harness.planning.machines import Gpus
-from harness.planning.plan import Plan, Planned
+from harness.planning.disk_space import kept_bytes, peak_bytes
+from harness.planning.gpu_sharing import LAUNCHING_S
+from harness.planning.gpus import Gpus
+from harness.planning.plan import Plan, Planned, hours
 from harness.planning.progress import title
 from harness.planning.site import Site, read_site
-from harness.planning.workers import LAUNCHING_S, check_precision, fewest_gpus, recomputing, workers_of
+from harness.planning.wall_time import ONE_AT_A_TIME, Cluster, wall_hours
+from harness.planning.workers import check_precision, fewest_gpus, recomputing, workers_of
 from harness.specs.costs import Form
 
 

@@ -11,12 +11,13 @@ from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.config.profile import read_profile
 from harness.config.sweeps import sweep_folder, sweep_names
-from harness.planning.cost_model import Scale, speeds
+from harness.planning.cost_model import Scale
+from harness.planning.gpu_sharing import with_sharing
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, make_plan
 from harness.planning.progress import title
 from harness.planning.site import Site
-from harness.planning.workers import with_sharing
+from harness.planning.throughput import speeds
 from harness.tracking.record import RecordError, Runs
 
 

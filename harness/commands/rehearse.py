@@ -8,11 +8,7 @@ from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from harness.commands.arguments import (
-    add_cells,
-    add_profile,
-    add_table_names,
-)
+from harness.commands.arguments import add_cells, add_profile, add_table_names
 from harness.commands.datasets import ready_data
 from harness.commands.output import count, grid, print_grid, say
 from harness.commands.plan import PlanOptions, price
@@ -24,13 +20,14 @@ from harness.config.members import Expansion
 from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
 from harness.execution.run_observer import KILLED
-from harness.planning.machines import Gpus, machine_reporting
+from harness.planning.gpus import Gpus
+from harness.planning.machines import machine_reporting
 from harness.planning.plan import Plan, Planned
 from harness.planning.progress import title
 from harness.planning.site import Site, check_built, check_writable, read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
-from harness.scheduling.capacity import Rehearsed
+from harness.scheduling.demand import Rehearsed
 from harness.tracking.record import FEATURES, Record, Runs
 
 

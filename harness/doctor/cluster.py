@@ -13,10 +13,11 @@ from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
 from harness.core.parallel_map import cores
 from harness.doctor.machine import Question
 from harness.doctor.packages import SETUP
-from harness.planning.machines import gpus_of, gpus_seen, reported_resources
+from harness.planning.gpus import gpus_of, gpus_seen, reported_resources
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.scheduling.capacity import check_fits, demands
+from harness.scheduling.capacity import check_fits
+from harness.scheduling.demand import demands
 
 COMMAND = [sys.executable, "-m", "harness.doctor.node_probe"]
 SECONDS = 180.0  # a time limit in seconds, longer than all time limits in node_probe.py together

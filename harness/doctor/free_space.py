@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.core.errors import CheckResult, fail, ok, warn
 from harness.doctor.storage import existing_parent
-from harness.planning.budget import peak_bytes
+from harness.planning.disk_space import peak_bytes
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 

@@ -25,9 +25,11 @@ from harness.doctor.cluster import Cluster
 from harness.doctor.machine import Question, on_node
 from harness.doctor.runner import run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY, Meeting, answer, meeting, unwritable
+from harness.scheduling.nodes import resources
 
 # harness.scheduling.ray_cluster sets environment variables that Ray reads when it is imported
-from harness.scheduling.ray_cluster import joined, resources, versions
+from harness.scheduling.ray_cluster import joined
+from harness.scheduling.versions import versions
 
 # isort: split
 import ray

@@ -20,7 +20,11 @@ NAMED = 8  # the number of packages that are listed by name; all others are only
 
 def node_versions(expected: dict[str, str]) -> CheckResult:
     """Compare the package versions of this process with those of the process that starts the sweep."""
-    from harness.scheduling.ray_cluster import SAME_VERSIONS, differences, versions  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.versions import (
+        SAME_VERSIONS,  # noqa: PLC0415  # imports Ray
+        differences,  # noqa: PLC0415  # imports Ray
+        versions,  # noqa: PLC0415  # imports Ray
+    )
 
     own = versions()
     if differing := differences(own, expected):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+import math
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -192,3 +193,7 @@ def _standing(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool]) ->
     if record.state == "running":
         return "interrupted" if free(runs.folder(key)) else "running", record
     return "missing" if record.state == "retired" else record.state, record
+
+
+def hours(runs: Iterable[Planned]) -> float:
+    return math.fsum(run.cost.device_hours for run in runs)

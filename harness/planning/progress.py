@@ -1,26 +1,17 @@
-"""Show the progress of runs as a table on a terminal, and elsewhere as single lines of text."""
+"""Read from disk how far the runs of a plan have come."""
 
 from __future__ import annotations
 
 import heapq
-import threading
 import time
-from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
-
-from rich.console import Console, Group, RenderableType
-from rich.live import Live
-from rich.table import Table
-from rich.text import Text
 
 from harness.core.units import format_duration
 from harness.execution.run_observer import RunProgress, read_progress
 from harness.planning.plan import Plan, Planned, status
 from harness.tracking.record import FINISHED, Runs
 
-POLL_SECONDS = 1.0
-PLAIN_SECONDS = 20.0
 # A run is reported if it makes no update for the usual time of STUCK_UPDATES updates, and for at least STUCK_SECONDS,
 # because compiling or scoring a network can take several minutes.
 STUCK_UPDATES, STUCK_SECONDS = 100, 900.0
@@ -72,17 +63,6 @@ def title(run: Planned) -> str:
     """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
     more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
     return f"{run.kind} {run.cells[0]}{more} seed {run.seed}"
-
-
-def render(board: list[Line], elapsed_s: float, left_s: float | None) -> RenderableType:
-    table = Table(box=None, pad_edge=False)
-    for name in ("run", "progress", "updates/s", "ETA"):
-        table.add_column(name, justify="left" if name == "run" else "right")
-    for line in board:
-        if line.status == "running":
-            speed = f"{line.seen.updates_per_s:.1f}" if line.seen else "-"
-            table.add_row(title(line.run), f"{line.share:.0%}", speed, format_duration(line.eta_s))
-    return Group(table, Text(progress(board, elapsed_s, left_s)))
 
 
 def summary(board: list[Line]) -> str:
@@ -156,88 +136,3 @@ class Board:
         # have begun them
         executed = self._lines[key].status == "running" or key in self._begun
         return executed == (self._looks % 10 == 0), self._read[key]
-
-
-class LiveView:
-    """Shows the progress of a plan's runs from a background thread; `rungs` return further lines about searches."""
-
-    def __init__(
-        self,
-        plan: Plan,
-        runs: Runs,
-        say: Callable[[str], None],
-        begun: Container[str] = (),
-        dropped: Container[str] = (),
-        rungs: Sequence[Callable[[], list[str]]] = (),
-        console: Console | None = None,
-    ) -> None:
-        self._board, self._say, self._rungs = Board(plan, runs, begun, dropped), say, rungs
-        self._console = console or Console()
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._watch, name="board", daemon=True)
-        self._started = time.monotonic()
-        self._work_before = self._work(self._board.lines())
-
-    def __enter__(self) -> LiveView:
-        self._thread.start()
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self._stop.set()
-        self._thread.join()
-
-    def _work(self, board: list[Line]) -> float:
-        """Return the completed work in device-hours, which shows progress better than the number of runs."""
-        return sum(line.share * line.run.cost.device_hours for line in board)
-
-    def _left_s(self, board: list[Line], elapsed_s: float) -> float | None:
-        done = self._work(board) - self._work_before
-        rest = sum(line.run.cost.device_hours for line in board) - self._work(board)
-        return rest / done * elapsed_s if done > 0 else None
-
-    def _watch(self) -> None:
-        if self._console.is_terminal:
-            self._live()
-        else:
-            self._plain()
-
-    def _live(self) -> None:
-        with Live(console=self._console, refresh_per_second=2, transient=True) as live:
-            while not self._stop.wait(POLL_SECONDS):
-                # shared storage fails now and then; the next update of the view will show everything
-                with suppress(OSError):
-                    board, elapsed = self._board.look(), time.monotonic() - self._started
-                    shown = render(board, elapsed, self._left_s(board, elapsed))
-                    live.update(Group(shown, *map(Text, self._rung_lines())))
-                    self._report_stuck()
-
-    def _rung_lines(self) -> list[str]:
-        return [line for lines_of in self._rungs for line in lines_of()]
-
-    def _report_stuck(self) -> None:
-        for problem in self._board.stuck():
-            self._say(problem)
-
-    def _plain(self) -> None:
-        """Print a line whenever a run ends, and a summary every PLAIN_SECONDS.
-
-        After the sweep, read all runs once more, so that the runs that ended last are printed too.
-        """
-        already_shown = {line.run.key for line in self._board.lines() if line.status in FINISHED}
-        spoken, over = time.monotonic(), False
-        while not over:
-            over = self._stop.wait(POLL_SECONDS)
-            try:
-                board = self._board.look(everything=over)
-            except OSError:
-                continue
-            elapsed = time.monotonic() - self._started
-            self._report_stuck()
-            for line in board:
-                if line.status in FINISHED and line.run.key not in already_shown:
-                    already_shown.add(line.run.key)
-                    spent = f" in {format_duration(line.seen.spent_s)}" if line.seen else ""
-                    self._say(f"{line.status}: {title(line.run)}{spent}")
-            if not over and time.monotonic() - spoken >= PLAIN_SECONDS:
-                spoken = time.monotonic()
-                self._say("; ".join((progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines())))

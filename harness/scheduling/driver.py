@@ -17,21 +17,16 @@ from typing import TYPE_CHECKING, Any
 from harness.core.errors import ConfigError
 from harness.core.signals import KEPT, DriverShutdown
 from harness.execution.context import RunContext
-from harness.planning.machines import Gpus, gpus_of
+from harness.planning.gpus import Gpus, gpus_of
+from harness.planning.live_view import LiveView
 from harness.planning.plan import Plan, Planned, Status, status
-from harness.planning.progress import LiveView
 from harness.planning.site import Site
-from harness.scheduling.ray_cluster import (
-    LOST_SECONDS,
-    HeadWatchdog,
-    anchor,
-    connected,
-    leaving,
-    living,
-    refuse,
-    refused,
-    versions,
-)
+from harness.scheduling.capacity import check_fits
+from harness.scheduling.demand import Rehearsed, choices, demands
+from harness.scheduling.head_liveness import LOST_SECONDS, HeadWatchdog, anchor
+from harness.scheduling.nodes import refuse, staying
+from harness.scheduling.ray_cluster import connected
+from harness.scheduling.versions import versions
 from harness.specs.base import subject_of
 from harness.tracking.attempt import reclaim
 from harness.tracking.garbage_collection import delete_features
@@ -42,7 +37,6 @@ from harness.tracking.record import Runs, write_spec
 if TYPE_CHECKING:  # importing these modules takes seconds, because they import the rest of Ray
     from ray.tune import Callback
 
-    from harness.scheduling.capacity import Rehearsed
     from harness.scheduling.scheduler import Scheduler
 
 
@@ -84,10 +78,11 @@ def sweep(
     check_imported(plan, site.runs)
     with DriverShutdown() as shutdown, connected(site.ray_address) as nodes:
         # These imports load the rest of Ray, which takes seconds, so they are postponed until Ray is needed.
-        from harness.scheduling.capacity import check_fits, choices, demands  # noqa: PLC0415
         from harness.scheduling.early_stopping import searches_of  # noqa: PLC0415
-        from harness.scheduling.retries import AbandonedPlaces, Attempts, HangingRuns, Noting  # noqa: PLC0415
+        from harness.scheduling.placement_groups import AbandonedPlaces  # noqa: PLC0415
+        from harness.scheduling.retries import Attempts, Noting  # noqa: PLC0415
         from harness.scheduling.scheduler import Scheduler  # noqa: PLC0415
+        from harness.scheduling.watchdog import HangingRuns  # noqa: PLC0415
 
         gpus = gpus_of(nodes)
         demand_of = rehearsed.demands(site, gpus) if rehearsed else demands(plan, site, gpus)
@@ -210,19 +205,6 @@ def _context(site: Site) -> RunContext:
         scratch=site.scratch,
         versions=versions(),
     )
-
-
-def staying(stop: Path) -> dict[str, dict[str, float]]:
-    """Return the resources of each node that is alive and stays; ask the runs on all other living nodes to stop.
-
-    Runs that are asked to stop save their progress, and continue on another node.
-    """
-    gone = leaving()
-    for node in gone:
-        with suppress(OSError):  # shared storage fails now and then, and this function is called again after seconds
-            Path(f"{stop}-{node}").touch()
-    gone |= refused(stop)
-    return {node: resources for node, resources in living().items() if node not in gone}
 
 
 def _status_of(runs: Runs, run: Planned) -> Status:

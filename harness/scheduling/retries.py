@@ -1,28 +1,22 @@
-"""End hanging attempts, decide whether the run or the cluster caused a failure, and limit the number of retries."""
+"""Count the failed attempts of each run, and limit the number of retries."""
 
 from __future__ import annotations
 
 import json
-import math
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from ray import cloudpickle
-from ray.exceptions import RayError, RayTaskError
-from ray.train.v2._internal.exceptions import RayTrainError
 from ray.tune import Callback
 
-from harness.core.units import format_duration
-from harness.execution.run_observer import read_progress
-from harness.planning.progress import patience_s
-from harness.scheduling.ray_cluster import kill_process, release_abandoned
+from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError, in_words, is_loss, last_line
 from harness.tracking.attempt import fail
-from harness.tracking.lease import Owner, last_beat, read_owner
+from harness.tracking.lease import read_owner
 from harness.tracking.record import RecordError, Runs
 
 OWN_RETRIES = 2  # a run that raises an error is tried again twice, from its last checkpoint
@@ -30,37 +24,8 @@ OWN_RETRIES = 2  # a run that raises an error is tried again twice, from its las
 # More than ten losses without a new checkpoint mean that the run crashes nodes, or the cluster is unreliable.
 LOST_RETRIES = 10
 UNPLACED_SECONDS = 3600.0  # if a run waits this long for free CPUs and GPUs, this counts as one lost worker
-DIED = "its process died: killed, crashed, or out of memory"
-GLOO = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
 
 WHERE = re.compile(r"\bip=([^,)\s]+)")  # finds the address of a node in Ray's message about an error in another process
-
-LOOK_SECONDS = 60.0
-# Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.
-RUNS_PER_LOOK = 120
-# The live view reports a run after `patience_s` seconds without an update. After HANGING times as many seconds, the
-# process of the run is ended.
-HANGING = 4
-FROZEN_SECONDS = 900.0  # a process is ended if it does not renew its lease for this long
-
-
-class LostError(RuntimeError):
-    """Raised if a worker has died or has never started; the run can continue on another node."""
-
-
-class UnplacedError(LostError):
-    """Raised when the workers did not get their CPUs and GPUs in time.
-
-    An UnplacedError counts as a failed attempt only after the run has waited for CPUs and GPUs for an hour.
-    """
-
-
-class UnsuitableError(UnplacedError):
-    """Raised on a node that no run of the sweep can use; `node` is Ray's id of this node."""
-
-    def __init__(self, problem: str, node: str = "") -> None:
-        super().__init__(problem)
-        self.node = node
 
 
 class Attempts:
@@ -149,7 +114,7 @@ class Attempts:
             record = self._runs.read(key)
             if record is not None and record.state == "failed" and record.error:
                 return record.error
-        return f"{type(cause).__name__}: {_last_line(cause)}"
+        return f"{type(cause).__name__}: {last_line(cause)}"
 
     def _node(self, key: str, error: BaseException) -> str:
         """Return the host on which an attempt ran, according to the lease of its process or Ray's error message."""
@@ -181,20 +146,6 @@ class Noting(Callback):
         self._attempts.note(trial.config["key"], error)
 
 
-class AbandonedPlaces(Callback):
-    """Regularly releases the places of runs that have died, so that their next attempts can use these places."""
-
-    EVERY_SECONDS = 15.0
-
-    def __init__(self) -> None:
-        self._looked = time.monotonic()
-
-    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
-        if time.monotonic() - self._looked >= self.EVERY_SECONDS:
-            release_abandoned()
-            self._looked = time.monotonic()
-
-
 def _cause(error: BaseException) -> BaseException:
     """Return the exception of another process that Ray has wrapped in `error`, or else `error` itself."""
     return getattr(error, "cause", None) or error
@@ -206,111 +157,3 @@ def _error_of(trial: Any) -> BaseException:
         error: BaseException = cloudpickle.loads(Path(trial.pickled_error_file).read_bytes())
         return error
     return LostError(Path(trial.error_file).read_text(encoding="utf-8").strip().splitlines()[-1])
-
-
-def is_loss(error: BaseException) -> bool:
-    """Return whether an error means that a process, node or connection was lost; otherwise the run itself failed."""
-    if isinstance(error, RayTaskError):
-        return is_loss(error.cause)
-    if isinstance(error, RayError | RayTrainError | LostError):
-        return True
-    from torch.distributed import DistError  # noqa: PLC0415  # a sweep without failures never imports torch
-
-    return isinstance(error, DistError) or (isinstance(error, RuntimeError) and GLOO in str(error))
-
-
-def loss_among(failures: Mapping[int, BaseException]) -> str | None:
-    """Name the lost process or connection that made all workers fail; return None if the run itself raised an error.
-
-    If a process fails, all other processes of the run lose their connections to it. If a lost process and broken
-    connections are reported, the lost process is therefore named as the cause.
-    """
-    if not all(is_loss(error) for error in failures.values()):
-        return None
-    gone = {rank: error for rank, error in failures.items() if isinstance(error, RayError | RayTrainError)} or failures
-    rank, error = min(gone.items())
-    words = in_words(error)
-    waited = ", or another rank did not answer in time" if words == DIED else ""  # NCCL ends ranks that wait too long
-    return f"rank {rank}: {words}{waited}"
-
-
-def in_words(error: BaseException) -> str:
-    """Summarise an error from Ray or torch in one line."""
-    text = str(error)
-    if "node has died" in text:
-        return "its node died"
-    if "low on memory" in text:
-        return "its node ran low on memory, and Ray killed it"
-    if isinstance(error, RayError | RayTrainError):
-        return DIED
-    if "Timed out" in text:
-        return "another rank did not answer in time: it hung or was stopped"
-    return f"the connection to another rank broke: {_last_line(error)}"
-
-
-def _last_line(error: BaseException) -> str:
-    lines = str(error).strip().splitlines()
-    return lines[-1] if lines else "no message"
-
-
-class HangingRuns(Callback):
-    """Ends the process of each run that makes no more updates, for example because the process is frozen.
-
-    Ray then reports that the process has died, and the run is tried again like every run that has lost its worker. A
-    process that still renews its lease is ended only if this object has seen it make updates, because copying a dataset
-    to the node before the first update can take hours. The time is measured in looks, so it does not count while this
-    process is stopped too.
-    """
-
-    def __init__(
-        self,
-        runs: Runs,
-        say: Callable[[str], None],
-        kill: Callable[[Owner], None] = kill_process,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
-        self._looked, self._every_s = -math.inf, LOOK_SECONDS
-        # for each attempt: its number of updates, and for how many seconds this number has not changed
-        self._seen: dict[Path, tuple[int, float]] = {}
-        # for each attempt: the last renewal of its lease, and for how many seconds there was no other
-        self._beats: dict[Path, tuple[int | None, float]] = {}
-
-    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
-        """Look at all runs that Ray Tune is executing, unless the last look was too recent."""
-        if self._clock() - self._looked < self._every_s:
-            return
-        self._looked = self._clock()
-        before, self._seen = self._seen, {}
-        beats, self._beats = self._beats, {}
-        running = [trial.config["key"] for trial in trials if trial.status == "RUNNING"]
-        for key in running:
-            with suppress(OSError):  # shared storage fails now and then
-                folder = self._runs.folder(key)
-                owner = read_owner(folder)
-                if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
-                    self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
-                    self._kill(owner)
-        self._every_s = LOOK_SECONDS * max(1.0, len(running) / RUNS_PER_LOOK)
-
-    def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
-        """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
-        beat = last_beat(folder)
-        last, silent_s = before.get(folder, (None, 0.0))
-        silent_s = silent_s + self._every_s if beat == last else 0.0
-        if silent_s >= FROZEN_SECONDS:
-            return f"no sign of life for {format_duration(silent_s)}"
-        self._beats[folder] = beat, silent_s
-        return None
-
-    def _stuck(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
-        """Describe the problem if the process has made updates, but none for a long time."""
-        seen = read_progress(folder)
-        if seen is None or seen.done == seen.total or seen.updates_per_s <= 0:
-            return None
-        done, still_s = before.get(folder, (seen.done, -math.inf))
-        still_s = still_s + self._every_s if done == seen.done else 0.0
-        if still_s > HANGING * patience_s(seen):
-            return f"no update for {format_duration(still_s)}"
-        self._seen[folder] = seen.done, still_s
-        return None

@@ -13,8 +13,9 @@ from ray.tune.schedulers import FIFOScheduler
 from ray.tune.search import Searcher
 
 from harness.planning.plan import Planned, Status
-from harness.scheduling.capacity import Capacity, Demand, Resources, Slot, describe_demand
-from harness.scheduling.ray_cluster import suitable
+from harness.scheduling.capacity import Capacity, Resources, Slot
+from harness.scheduling.demand import Demand, describe_demand
+from harness.scheduling.nodes import suitable
 from harness.scheduling.retries import Attempts
 from harness.specs.base import subject_of
 from harness.tracking.record import FINISHED

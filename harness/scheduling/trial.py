@@ -18,10 +18,11 @@ from ray.train.v2.api.exceptions import TrainingFailedError
 
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.scheduling.capacity import Demand
-from harness.scheduling.ray_cluster import SAME_VERSIONS, differences, own_node, suitable, versions
-from harness.scheduling.retries import LostError, UnplacedError, UnsuitableError, is_loss, loss_among
+from harness.scheduling.demand import Demand
+from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError, is_loss, loss_among
+from harness.scheduling.nodes import own_node, suitable
 from harness.scheduling.scheduler import ELSEWHERE, STOPPED
+from harness.scheduling.versions import SAME_VERSIONS, differences, versions
 from harness.tracking.attempt import BusyError, fail
 from harness.tracking.record import Runs
 from harness.training.loop import Stopped

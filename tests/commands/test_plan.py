@@ -15,7 +15,8 @@ from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import room
 from harness.planning.cost_model import Scale
-from harness.planning.machines import GPU_MEMORY, NO_BFLOAT16, machine_named
+from harness.planning.gpus import GPU_MEMORY, NO_BFLOAT16
+from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.specs.run_key import plain

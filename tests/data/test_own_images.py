@@ -29,8 +29,8 @@ from harness.data.readers.own import read_own
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
-from harness.planning.cost_model import speeds
 from harness.planning.machines import machine_named
+from harness.planning.throughput import speeds
 from harness.specs.datasets import DATASETS, find_own
 from harness.tracking.record import Record, Runs
 from tests.data.test_every_dataset import middle, silent

@@ -20,7 +20,7 @@ from harness.doctor.machine import Question, on_node
 from harness.doctor.packages import node_versions
 from harness.doctor.storage import answer, meeting
 from harness.planning.site import Site
-from harness.scheduling.ray_cluster import versions
+from harness.scheduling.versions import versions
 from tests.support import RAY_HEAD
 
 OWN = ["open files", "shared memory", "memory", "gpus"]

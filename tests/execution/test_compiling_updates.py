@@ -16,8 +16,9 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import compile_check
 from harness.execution.compile_check import UpdateCheck, compile_where_proven
 from harness.models.resnet import Stem, recompute
-from harness.planning.cost_model import costs, speeds
+from harness.planning.cost_model import costs
 from harness.planning.machines import machine_named
+from harness.planning.throughput import speeds
 from harness.tracking.record import UPDATE_CHECKS, Runs, write_spec
 from harness.training import compilation
 from harness.training.distributed import Ranks

@@ -15,7 +15,7 @@ from harness.execution import local_copies
 from harness.execution.context import RunContext
 from harness.execution.run import DiskFullError, execute
 from harness.execution.run_observer import KILLED, CheckpointLostError
-from harness.scheduling.retries import in_words
+from harness.scheduling.failures import in_words
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Runs, write_spec

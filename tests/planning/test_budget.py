@@ -16,10 +16,11 @@ from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.core.from_dict import structure
-from harness.planning.budget import buy, completions, hours, kept_bytes
+from harness.planning.budget import buy, completions
 from harness.planning.cost_model import Cost, Scale, costs
+from harness.planning.disk_space import kept_bytes
 from harness.planning.machines import machine_named
-from harness.planning.plan import Plan, Planned, make_plan
+from harness.planning.plan import Plan, Planned, hours, make_plan
 from harness.specs.base import Spec
 from harness.specs.costs import Form
 from harness.specs.imported import Imported

@@ -8,8 +8,9 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from harness.config.expand import expand
-from harness.planning.budget import Cluster, kept_bytes, peak_bytes, timetable
+from harness.planning.disk_space import kept_bytes, peak_bytes
 from harness.planning.plan import Plan, Planned
+from harness.planning.wall_time import Cluster, timetable
 from harness.specs.base import subject_of
 
 

@@ -16,7 +16,8 @@ from harness.evaluation.logistic_regression import solver
 from harness.evaluation.logistic_regression.solver import fit_path
 from harness.models.norm import set_views
 from harness.models.resnet import Convolution, ResNet, recompute
-from harness.planning.cost_model import RESERVED_BYTES, costs, gpu_bytes
+from harness.planning.cost_model import costs
+from harness.planning.memory_model import RESERVED_BYTES, gpu_bytes
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain

@@ -1,25 +1,19 @@
-"""Check which lines the live view of a sweep shows, and how often it prints them."""
+"""Check how the progress of runs is read from disk and summarised."""
 
 from __future__ import annotations
 
-import errno
-import io
-import itertools
-import time
 from collections.abc import Callable
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
-from rich.console import Console
 
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.core.units import format_duration
 from harness.execution.run_observer import RunObserver, RunProgress
-from harness.planning import progress as live_view
-from harness.planning.plan import Plan, Status, status
-from harness.planning.progress import Board, Line, LiveView, lines, progress, render, title
+from harness.planning import progress as progress_module
+from harness.planning.plan import Plan, Status
+from harness.planning.progress import Board, Line, lines, progress, title
 from harness.tracking.record import Runs
 from harness.training.loop import Progress
 
@@ -58,19 +52,6 @@ def test_the_progress_counts_diverged_and_failed_runs(planned: Planning, two_cel
     assert progress(mixed, 61, 120) == "2 of 5 runs finished, 1 failed; elapsed 1:01, ETA 2:00"
 
 
-def test_the_view_shows_running_runs(planned: Planning, two_cells: Expansion) -> None:
-    """Check that each running run has a line with progress, speed and ETA, and waiting runs have none."""
-    runs = planned(two_cells).runs
-    shown = [Line(runs[0], "running", seen(300, 400, 2.0)), Line(runs[1], "missing", None)]
-    console = Console(file=io.StringIO(), width=100)
-    console.print(render(shown, 10, 20))
-    text = console.file.getvalue()  # type: ignore[attr-defined]
-    assert title(runs[0]) in text
-    assert title(runs[1]) not in text
-    for part in ("75%", "2.0", "0:50", "0 of 2 runs finished"):
-        assert part in text
-
-
 def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansion) -> None:
     """Check that if several table cells share a run, its title names one cell and counts the others."""
     from dataclasses import replace  # noqa: PLC0415
@@ -78,54 +59,6 @@ def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansio
     run = planned(two_cells).runs[0]
     assert title(run) == "pretrain table5b:byol seed 0"
     assert title(replace(run, cells=("table5b:byol", "table21:byol"))) == "pretrain table5b:byol (+1) seed 0"
-
-
-def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: Expansion, runs: Runs) -> None:
-    """Check that the ETA follows from the planned costs of the runs, not from their number."""
-    plan = planned(two_cells)
-    watching = LiveView(plan, runs, lambda _: None)
-    hours = [run.cost.device_hours for run in plan.runs]
-    shown = [Line(plan.runs[0], "interrupted", seen(1, 2, 1.0)), *(Line(run, "missing", None) for run in plan.runs[1:])]
-    expected = (sum(hours) - hours[0] / 2) / (hours[0] / 2) * 60
-    assert watching._left_s(shown, 60.0) == pytest.approx(expected)
-    assert watching._left_s([Line(run, "missing", None) for run in plan.runs], 60.0) is None
-
-
-def test_without_a_terminal_each_end_is_printed_once(
-    planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that the end of each run is printed once, but not for runs that had ended before the sweep started."""
-    monkeypatch.setattr(live_view, "POLL_SECONDS", 0.02)
-    write(two_cells.members[0].subject, "done")
-    said: list[str] = []
-    with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
-        folder = runs.folder(two_cells.members[1].subject_key)
-        folder.mkdir(parents=True)
-        RunObserver(folder, lambda: None).progress(Progress(done=1, total=1, seconds=1.0, resumed_at=0))
-        write(two_cells.members[1].subject, "done")
-        while not said:
-            time.sleep(0.01)
-    assert said == ["done: pretrain table5b:simclr seed 0 in 0:00"]
-
-    monkeypatch.setattr(live_view, "POLL_SECONDS", 3600)
-    with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
-        write(two_cells.members[0].evaluation, "diverged")
-    assert said[1:] == ["diverged: linear table5b:byol seed 0"]
-
-
-def test_the_view_continues_after_a_storage_error(
-    planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that the live view continues after an error of a network file system."""
-    monkeypatch.setattr(live_view, "POLL_SECONDS", 0.01)
-    stumbling = Mock(side_effect=itertools.chain([OSError(errno.ESTALE, "Stale file handle")], itertools.repeat(None)))
-    said = list[str]()
-    with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
-        monkeypatch.setattr(live_view, "status", lambda *given: stumbling() or status(*given))
-        write(two_cells.members[0].subject, "done")
-        while not said:
-            time.sleep(0.01)
-    assert len(said) == 1
 
 
 def test_the_view_reads_the_state_of_runs_from_disk(
@@ -145,24 +78,24 @@ def test_the_view_reads_the_state_of_runs_from_disk(
 def test_each_look_reads_few_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each refresh reads only a few runs: first those of this sweep, and over time all others."""
     plan, read = planned(expand("5b", "laptop", seeds=20)), list[str]()
-    begun = {run.key for run in plan.runs[-2 * live_view.READ_AT_ONCE :]}
+    begun = {run.key for run in plan.runs[-2 * progress_module.READ_AT_ONCE :]}
     board = Board(plan, runs, begun)
 
     def read_status(_runs: Runs, key: str, _spec: object) -> Status:
         read.append(key)
         return "running"
 
-    monkeypatch.setattr(live_view, "status", read_status)
+    monkeypatch.setattr(progress_module, "status", read_status)
     for look in (1, 2):
         board.look()
-        assert len(read) == look * live_view.READ_AT_ONCE
+        assert len(read) == look * progress_module.READ_AT_ONCE
     assert set(read) == begun
     while len(set(read)) < len(plan.runs):
         board.look()
     assert len(read) < 100 * len(plan.runs)
-    monkeypatch.setattr(live_view, "status", lambda _, __, ___: "done")
+    monkeypatch.setattr(progress_module, "status", lambda _, __, ___: "done")
     assert {line.status for line in board.look(everything=True)} == {"done"}
-    monkeypatch.setattr(live_view, "status", pytest.fail)
+    monkeypatch.setattr(progress_module, "status", pytest.fail)
     board.look(everything=True)
 
 
@@ -174,7 +107,7 @@ def test_the_board_keeps_up_with_short_runs(planned: Planning, runs: Runs, monke
     def read_status(_runs: Runs, key: str, _spec: object) -> Status:
         return "missing" if key not in begun else "done" if now >= begun[key] + 5 else "running"
 
-    monkeypatch.setattr(live_view, "status", read_status)
+    monkeypatch.setattr(progress_module, "status", read_status)
     for now in range(50):
         begun |= {run.key: now for run in plan.runs[6 * now : 6 * now + 6]}
         board.look()
@@ -187,9 +120,9 @@ def test_a_run_that_makes_no_more_updates_is_named(
     """Check that a frozen run is reported once, but not a run that is only slow, compiling or being scored."""
     run, clock = planned(two_cells).runs[0], [1000.0]
     made = [(0, 0.0), (100, 0.05), (200, 0.05), (400, 0.05)]  # the number of updates, and updates per second
-    monkeypatch.setattr(live_view, "status", lambda *_: "running")
-    monkeypatch.setattr(live_view, "read_progress", lambda _: seen(made[0][0], 400, made[0][1]))
-    monkeypatch.setattr(live_view.time, "monotonic", lambda: clock[0])
+    monkeypatch.setattr(progress_module, "status", lambda *_: "running")
+    monkeypatch.setattr(progress_module, "read_progress", lambda _: seen(made[0][0], 400, made[0][1]))
+    monkeypatch.setattr(progress_module.time, "monotonic", lambda: clock[0])
     board = Board(planned(two_cells), runs, {run.key})
     for silent_s, named in ((3600, False), (1900, False), (2100, True), (36000, False)):
         board.look(everything=True)

@@ -15,9 +15,10 @@ from harness.config.members import Expansion
 from harness.core.from_dict import structure
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.planning.cost_model import Scale, Speed, cost, costs, device_seconds, speeds
+from harness.planning.cost_model import Scale, Speed, cost, costs
 from harness.planning.machines import Machine, machine_named
 from harness.planning.plan import make_plan
+from harness.planning.throughput import device_seconds, speeds
 from harness.specs.costs import Form
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain

@@ -12,16 +12,16 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.planning.budget import EXCHANGE_IMAGES, Cluster, wall_hours
 from harness.planning.cost_model import Cost, Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, Planned
+from harness.planning.wall_time import EXCHANGE_IMAGES, Cluster, wall_hours
 from harness.specs.costs import Form
 from harness.specs.linear import Linear
 from harness.tracking.record import Runs
 
 pytest.importorskip("ray.tune")
-from harness.scheduling.capacity import Demand
+from harness.scheduling.demand import Demand
 from harness.scheduling.retries import Attempts
 from harness.scheduling.scheduler import Scheduler
 

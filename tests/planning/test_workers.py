@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from itertools import product
 from random import Random
 
@@ -13,12 +12,12 @@ import pytest
 
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.planning.budget import Cluster, wall_hours
-from harness.planning.cost_model import Scale, Speed, gpu_bytes
-from harness.planning.machines import Gpus, machine_named
-from harness.planning.plan import Plan, make_plan
-from harness.planning.workers import is_small, recomputing, with_sharing, workers_of
-from harness.tracking.record import Runs
+from harness.planning.gpu_sharing import is_small
+from harness.planning.gpus import Gpus
+from harness.planning.memory_model import gpu_bytes
+from harness.planning.plan import Plan
+from harness.planning.wall_time import Cluster, wall_hours
+from harness.planning.workers import recomputing, workers_of
 
 Planner = Callable[..., Plan]
 
@@ -152,15 +151,3 @@ def test_a_choice_that_trains_gets_no_more_gpus_than_its_batch_allows(planned: P
     plan = planned(expand("4a", "imagenet", 1))
     choices = [run for run in plan.missing if run.kind == "choice"]
     assert set(workers_of(plan, choices, Gpus(64, 80)).values()) == {16}
-
-
-@pytest.mark.parametrize(("asked", "share"), [(None, 0.25), (0.5, 0.5), (1.0, 1.0)])
-def test_sharing_a_gpu_saves_only_idle_time(runs: Runs, asked: float | None, share: float) -> None:
-    """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
-    scale = Scale(machine_named("h100", "here"))
-    tiny, large = (make_plan([expand("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet"))
-    cost, alone_hours = with_sharing(tiny, asked).runs[0].cost, (40 * 1297 / 128) * 0.005 / 3600
-    assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
-    assert with_sharing(large, asked).runs == large.runs
-    measured = replace(tiny, scale=replace(tiny.scale, measured={cost.form: Speed(1.0, runs=1)}))
-    assert with_sharing(measured, asked).runs[0] == tiny.runs[0]

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
-from harness.scheduling.capacity import GRAIN, Capacity, Demand, Slot, check_fits
+from harness.scheduling.capacity import GRAIN, Capacity, Slot, check_fits
+from harness.scheduling.demand import Demand
 
 Nodes = list[dict[str, float]]
 

@@ -27,8 +27,7 @@ from ray.tune.experiment import Trial
 from ray.tune.search import Searcher
 
 from bench.scale import waiting
-from harness.scheduling import driver as sweep_module
-from harness.scheduling import ray_cluster, retries
+from harness.scheduling import driver, ray_cluster, retries, watchdog
 from harness.scheduling.driver import Outcome, sweep
 from harness.scheduling.scheduler import Scheduler
 
@@ -59,9 +58,9 @@ def test_an_unreadable_status_is_read_again_later(
     runs: Runs, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run whose status cannot be read counts as running and is checked again later."""
-    monkeypatch.setattr(sweep_module, "status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
+    monkeypatch.setattr(driver, "status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
     run = planned(two_cells).runs[0]
-    assert [sweep_module._status_of(runs, run) for _ in range(2)] == ["running", "done"]
+    assert [driver._status_of(runs, run) for _ in range(2)] == ["running", "done"]
 
 
 @pytest.fixture
@@ -70,25 +69,17 @@ def driven(
 ) -> Callable[[Callable[[Scheduler], None]], Outcome]:
     """Return a function `drive(tune)`, which runs a sweep on failing storage and calls `tune` instead of Ray Tune."""
     nodes = {"node": {"CPU": 4.0}}
-    monkeypatch.setattr(sweep_module, "connected", lambda _: nullcontext([*nodes.values()]))
-    monkeypatch.setattr(sweep_module, "living", lambda: nodes)
-    monkeypatch.setattr(sweep_module, "leaving", set)
-    monkeypatch.setattr(sweep_module, "anchor", lambda: lambda: True)
-    monkeypatch.setattr(sweep_module, "status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
+    monkeypatch.setattr(driver, "connected", lambda _: nullcontext([*nodes.values()]))
+    monkeypatch.setattr("harness.scheduling.nodes.living", lambda: nodes)
+    monkeypatch.setattr("harness.scheduling.nodes.leaving", set)
+    monkeypatch.setattr(driver, "anchor", lambda: lambda: True)
+    monkeypatch.setattr(driver, "status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
 
     def drive(tune: Callable[[Scheduler], None]) -> Outcome:
-        monkeypatch.setattr(sweep_module, "_tune", lambda scheduler, *_: tune(scheduler))
+        monkeypatch.setattr(driver, "_tune", lambda scheduler, *_: tune(scheduler))
         return sweep(planned(two_cells), Site(home=tmp_path, data=tmp_path, tracking_uri=""), lambda _: None)
 
     return drive
-
-
-def test_runs_on_a_node_that_leaves_are_asked_to_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a node that will be shut down gets no more runs, and that its runs are asked to stop."""
-    monkeypatch.setattr(sweep_module, "living", lambda: {"a1": {"CPU": 4.0}, "b2": {"CPU": 8.0}})
-    monkeypatch.setattr(sweep_module, "leaving", lambda: {"a1"})
-    assert sweep_module.staying(tmp_path / "stop") == {"b2": {"CPU": 8.0}}
-    assert [path.name for path in tmp_path.iterdir()] == ["stop-a1"]
 
 
 def finish(scheduler: Scheduler) -> None:
@@ -179,8 +170,8 @@ def test_trials_start_together_and_reuse_processes(
         pending.append(sum(trial.status == "PENDING" for trial in trials))
 
     monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
-    monkeypatch.setattr(retries.HangingRuns, "on_step_begin", count)
-    monkeypatch.setattr(sweep_module, "_trial", waiting(0.0))
+    monkeypatch.setattr(watchdog.HangingRuns, "on_step_begin", count)
+    monkeypatch.setattr(driver, "_trial", waiting(0.0))
     monkeypatch.setattr(ray_cluster, "cores", lambda: 4)
     plan = planned(expand("5b", "laptop", seeds=4))
     outcome = sweep(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)

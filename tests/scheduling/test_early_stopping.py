@@ -20,7 +20,7 @@ from harness.config.expand import expand
 from harness.config.sweeps import stopped_file
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import Plan
-from harness.scheduling.capacity import Demand
+from harness.scheduling.demand import Demand
 from harness.scheduling.early_stopping import searches_of
 from harness.scheduling.retries import Attempts
 from harness.scheduling.scheduler import STOPPED, Scheduler

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.planning.plan import Plan, Planned, Status
-from harness.scheduling.capacity import Demand
+from harness.scheduling.demand import Demand
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher

@@ -1,17 +1,15 @@
-"""Check the connection to Ray: problems and the loss of the head node are reported within seconds, in one sentence."""
+"""Check the connection to Ray: problems are reported within seconds, in one sentence."""
 
 from __future__ import annotations
 
 import socket
 import threading
-from collections.abc import Iterable
-from types import SimpleNamespace
 
 import pytest
 
 from harness.core.errors import ConfigError
 from harness.scheduling import ray_cluster
-from harness.scheduling.ray_cluster import HeadWatchdog, connected
+from harness.scheduling.ray_cluster import connected
 
 pytest.importorskip("ray")
 
@@ -102,56 +100,3 @@ def test_other_errors_of_ray_are_not_retried(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(ray_cluster.ray, "init", lambda **_options: (_ for _ in ()).throw(OSError("no sockets left")))
     with pytest.raises(OSError, match="no sockets left"), connected(None):
         pass
-
-
-def lost_after(answers: Iterable[bool], monkeypatch: pytest.MonkeyPatch) -> int | None:
-    """Return after how many checks, ten seconds apart, Ray's head node counts as lost; None if it never does."""
-    clock_s, looks, over, script = [0.0], [0], threading.Event(), iter(answers)
-
-    def there() -> bool:
-        clock_s[0] += 10.0
-        looks[0] += 1
-        if (answer := next(script, None)) is None:
-            over.set()
-        return answer is not False
-
-    lost = threading.Event()
-    monkeypatch.setattr(ray_cluster, "EVERY_SECONDS", 0.0)
-    monkeypatch.setattr(ray_cluster, "LOST_SECONDS", 30.0)
-    monkeypatch.setattr(ray_cluster, "time", SimpleNamespace(monotonic=lambda: clock_s[0]))
-    with HeadWatchdog(there, lambda: (lost.set(), over.set())):
-        assert over.wait(60)
-    return looks[0] if lost.is_set() else None
-
-
-def test_a_silent_head_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a head node that stops answering is reported LOST_SECONDS after its last answer."""
-    assert lost_after([True, True, False, False, False], monkeypatch) == 5
-
-
-def test_each_answer_of_the_head_resets_the_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that each answer of the head node restarts the time after which it counts as lost."""
-    assert lost_after([False, False, True] * 5, monkeypatch) is None
-
-
-def test_a_head_that_accepts_connections_is_alive() -> None:
-    """Check that a head node counts as alive if it accepts a connection."""
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        server.listen()
-        address = f"127.0.0.1:{server.getsockname()[1]}"
-        assert ray_cluster.answers(address)
-    assert not ray_cluster.answers(address)
-
-
-def test_the_shutdown_after_a_sweep_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the shutdown of Ray after a sweep is not reported as the loss of the head node."""
-    monkeypatch.setattr(ray_cluster, "EVERY_SECONDS", 0.01)
-    monkeypatch.setattr(ray_cluster, "LOST_SECONDS", 0.0)
-    over, lost = threading.Event(), threading.Event()
-    watchdog = HeadWatchdog(lambda: not over.is_set(), lost.set)
-    with watchdog:
-        pass
-    over.set()
-    watchdog._thread.join()
-    assert not lost.is_set()

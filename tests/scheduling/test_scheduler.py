@@ -16,7 +16,7 @@ pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
 
 from harness.scheduling import scheduler
-from harness.scheduling.capacity import Demand
+from harness.scheduling.demand import Demand
 from harness.scheduling.driver import _finished
 from harness.scheduling.scheduler import Scheduler
 

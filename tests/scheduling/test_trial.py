@@ -18,10 +18,11 @@ from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, Wo
 
 from harness.execution.context import RunContext
 from harness.scheduling import trial
-from harness.scheduling.capacity import Demand
-from harness.scheduling.ray_cluster import refuse, versions
-from harness.scheduling.retries import LostError, UnplacedError, UnsuitableError
+from harness.scheduling.demand import Demand
+from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError
+from harness.scheduling.nodes import refuse
 from harness.scheduling.scheduler import ELSEWHERE, STOPPED, reserved
+from harness.scheduling.versions import versions
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import BusyError, TakenOverError

@@ -9,8 +9,9 @@ import pytest
 from harness.config.expand import expand
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.planning.cost_model import Scale, cost, gpu_bytes
+from harness.planning.cost_model import Scale, cost
 from harness.planning.machines import machine_named
+from harness.planning.memory_model import gpu_bytes
 from harness.specs.knn import Knn
 from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Runs, write_spec

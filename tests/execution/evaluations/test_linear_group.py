@@ -22,8 +22,8 @@ from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.models.resnet import ResNet
-from harness.planning.cost_model import device_seconds
 from harness.planning.machines import machine_named
+from harness.planning.throughput import device_seconds
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key

@@ -7,11 +7,9 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -23,9 +21,9 @@ from harness.tracking.record import Runs
 from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")
-from harness.scheduling import retries
-from harness.scheduling.ray_cluster import joined, kill_process
-from harness.scheduling.retries import LOOK_SECONDS, HangingRuns
+from harness.scheduling import watchdog
+from harness.scheduling.ray_cluster import joined
+from harness.scheduling.watchdog import LOOK_SECONDS, HangingRuns, kill_process
 
 
 def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[str], Attempt]) -> None:
@@ -97,7 +95,7 @@ def test_a_process_that_does_not_renew_its_lease_is_ended(
 def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.MonkeyPatch, running: int) -> None:
     """Check that shared storage is asked about two runs a second on average, however large the cluster is."""
     now, read = [0.0], list[object]()
-    monkeypatch.setattr(retries, "read_owner", read.append)
+    monkeypatch.setattr(watchdog, "read_owner", read.append)
     hanging = HangingRuns(runs, pytest.fail, pytest.fail, lambda: now[0])
     trials = [SimpleNamespace(status="RUNNING", config={"key": "run"})] * running
     for now[0] in range(4000):
@@ -113,29 +111,3 @@ def test_ray_ends_a_frozen_process_on_its_node() -> None:
         process.send_signal(signal.SIGSTOP)
         kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
         assert process.wait(60) == -signal.SIGKILL
-
-
-@pytest.mark.ray
-@pytest.mark.slow
-def test_the_places_of_a_dead_process_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a dead process, such as the controller of Ray Train, loses its places, and that others keep theirs."""
-    import ray  # noqa: PLC0415  # the harness must import Ray first, with its settings
-
-    def reserve() -> Any:
-        return ray.util.placement_group([{"CPU": 0.25}])
-
-    @ray.remote(num_cpus=0)
-    class Controller:
-        def start(self) -> Any:
-            return reserve()
-
-    monkeypatch.setattr(retries.AbandonedPlaces, "EVERY_SECONDS", 0.0)
-    with joined(None):
-        dead, alive = Controller.remote(), Controller.remote()
-        groups = [*ray.get([dead.start.remote(), alive.start.remote()]), reserve()]
-        assert all(group.wait(120) for group in groups)
-        ray.kill(dead)
-        while ray.util.placement_group_table(groups[0])["state"] != "REMOVED":
-            retries.AbandonedPlaces().on_step_begin(0, [])
-            time.sleep(0.05)
-        assert [ray.util.placement_group_table(group)["state"] for group in groups[1:]] == ["CREATED", "CREATED"]

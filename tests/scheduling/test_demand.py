@@ -15,11 +15,12 @@ from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import Cost, costs
-from harness.planning.machines import GPU_MEMORY, NO_BFLOAT16, Gpus, gpus_of, machine_named
+from harness.planning.gpu_sharing import SMALL_UPDATE_FLOPS
+from harness.planning.gpus import GPU_MEMORY, NO_BFLOAT16, Gpus, gpus_of
+from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, Planned
 from harness.planning.site import Site, read_site
-from harness.planning.workers import SMALL_UPDATE_FLOPS
-from harness.scheduling.capacity import Demand, Rehearsed, choices, demands
+from harness.scheduling.demand import Demand, Rehearsed, choices, demands
 from harness.specs.costs import Form
 from harness.specs.evaluation_data import FrozenData
 from harness.specs.logistic import Logistic, Strengths

@@ -1,0 +1,94 @@
+"""Predict how long a cluster takes to execute runs, by simulating the scheduler."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from harness.core.errors import ConfigError
+from harness.planning.plan import Planned
+
+# In each update, a device waits for the other devices as long as it takes to process EXCHANGE_IMAGES images.
+# With 20 images, the predicted times for a ResNet-50 on 8 to 256 H100s agree within 10 % with docs/speed.md.
+EXCHANGE_IMAGES = 20
+# An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
+# If activations are recomputed in the backward pass, an update takes as long as five forward passes.
+RECOMPUTING = 5 / 4
+
+
+@dataclass(frozen=True)
+class Cluster:
+    """The devices of a cluster, and how many of them each run uses.
+
+    `workers` contains the number of devices for some runs, by run key; all other runs use `gpus_per_run` devices.
+
+    recomputing: keys of the runs that compute activations a second time to save memory.
+    """
+
+    gpus: int
+    gpus_per_run: int = 1
+    workers: Mapping[str, int] = field(default_factory=dict)
+    recomputing: Collection[str] = ()
+
+    def __post_init__(self) -> None:
+        if self.gpus < self.gpus_per_run:
+            by = "--gpus-per-run or HARNESS_WORKERS"
+            raise ConfigError(f"--gpus {self.gpus}: each run uses {self.gpus_per_run}, set by {by}; give more GPUs")
+
+    def devices_of(self, run: Planned) -> int:
+        """Return the number of devices that work on a run."""
+        return self.workers.get(run.key, self.gpus_per_run)
+
+    def hours_of(self, run: Planned) -> float:
+        """Return how many hours a run takes from its start to its end.
+
+        If several devices share the images of an update, each of them waits for the batch statistics and gradients of
+        the others.
+        """
+        devices = self.devices_of(run)
+        images = (run.spec.update_batch or math.inf) / devices
+        more = RECOMPUTING if run.key in self.recomputing else 1.0
+        return run.cost.device_hours / devices * more * (1 + EXCHANGE_IMAGES / images if devices > 1 else 1.0)
+
+
+ONE_AT_A_TIME = Cluster(gpus=1)
+
+
+def wall_hours(todo: Sequence[Planned], cluster: Cluster) -> float:
+    """Return the hours until a cluster has executed all runs in `todo`."""
+    return max((end for _, end in timetable(todo, cluster)), default=0.0)
+
+
+def timetable(todo: Sequence[Planned], cluster: Cluster) -> list[tuple[float, float]]:
+    """Simulate how a cluster executes the runs in `todo`, and return after how many hours each run starts and ends.
+
+    The first run in `todo` that can start begins as soon as enough devices are free, and no later run starts before it.
+    A run can start when all runs on which it depends have ended. The simulation never splits or interrupts a run.
+    """
+    here = {run.key for run in todo}
+    followers: defaultdict[str, list[int]] = defaultdict(list)
+    waits_for = [here.intersection(run.spec.needs) for run in todo]
+    for number, keys in enumerate(waits_for):
+        for key in keys:
+            followers[key].append(number)
+    ready = [number for number, keys in enumerate(waits_for) if not keys]
+    devices = [cluster.devices_of(run) for run in todo]
+    going: list[tuple[float, int]] = []
+    times = [(0.0, 0.0)] * len(todo)
+    now, free = 0.0, cluster.gpus
+    while ready or going:
+        while ready and devices[ready[0]] <= free:
+            number = heapq.heappop(ready)
+            free -= devices[number]
+            times[number] = now, now + cluster.hours_of(todo[number])
+            heapq.heappush(going, (times[number][1], number))
+        now, number = heapq.heappop(going)
+        free += devices[number]
+        for follower in followers[todo[number].key]:
+            waits_for[follower].remove(todo[number].key)
+            if not waits_for[follower]:
+                heapq.heappush(ready, follower)
+    return times

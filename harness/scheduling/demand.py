@@ -1,0 +1,94 @@
+"""Compute the workers, CPUs and GPUs that each run needs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+
+from harness.planning.gpu_sharing import is_small, share_of
+from harness.planning.gpus import Gpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.planning.workers import recomputing, workers_of
+
+
+@dataclass(frozen=True, kw_only=True)
+class Demand:
+    """The resources that a run needs. `gpu` is the fraction of a GPU for each worker.
+
+    `gpu` is 0 if the cluster has no GPUs.
+
+    recomputes: whether the run must compute activations a second time in its backward pass to fit into GPU memory.
+    """
+
+    workers: int
+    cpus: int
+    gpu: float
+    recomputes: bool = False
+
+
+def demands(plan: Plan, site: Site, gpus: Gpus) -> dict[str, Demand]:
+    """Map the key of each missing run to the resources that this run needs on a cluster with these GPUs.
+
+    Small runs with one worker get a fraction of a GPU and of its CPU threads; in all other runs, every worker gets a
+    whole GPU. If there are enough GPUs for all runs, small runs get a whole GPU too. If the site sets `gpu_share`,
+    every run with one worker gets this fraction of a GPU.
+
+    Raises ConfigError if runs cannot use these GPUs; see `workers_of`.
+    """
+    if gpus.memory_gb is None:  # no node reported the memory of its GPUs
+        gpus = replace(gpus, memory_gb=plan.scale.machine.memory_gb)
+    planned, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores
+    crowded = len(plan.missing) > gpus.number
+    demand_of = {}
+    chosen = workers_of(plan, plan.missing, gpus, site.workers)
+    full = recomputing(plan, chosen, gpus.memory_gb) if gpus.number else ()
+    for key, workers in chosen.items():
+        if workers > 1 or not gpus.number:
+            gpu = 1.0 if gpus.number else 0.0
+            demand_of[key] = Demand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in full)
+        else:
+            small = crowded and is_small(planned[key], planned)
+            share = site.gpu_share or (share_of(plan, planned[key], gpus.memory_gb) if small else 1.0)
+            cpus = max(1, int(threads * share))
+            demand_of[key] = Demand(workers=1, cpus=cpus, gpu=share, recomputes=key in full)
+    return demand_of
+
+
+@dataclass(frozen=True)
+class Rehearsed:
+    """The full runs that a rehearsal tries in short versions.
+
+    `stand_ins` maps the key of each short run to the key of its full run.
+    """
+
+    plan: Plan
+    stand_ins: Mapping[str, str]
+
+    def demands(self, site: Site, gpus: Gpus) -> dict[str, Demand]:
+        """Return the resources for each short run of a rehearsal: those that the corresponding full run will need.
+
+        If a full run has already finished, its resources are computed as if it still had to be executed.
+        """
+        anew = replace(self.plan, runs=tuple(replace(run, status="missing") for run in self.plan.runs))
+        asked = demands(anew, site, gpus) | demands(self.plan, site, gpus)
+        return {short: asked[run] for short, run in self.stand_ins.items() if run in asked}
+
+
+def choices(demands: Collection[Demand]) -> str:
+    """Describe how many runs use several GPUs or compute activations twice, as in `runs on 8 GPUs each: 24`.
+
+    Return an empty text if no run uses several GPUs or computes activations twice.
+    """
+    wide = Counter(one.workers for one in demands if one.gpu and one.workers > 1)
+    told = [f"runs on {gpus} GPUs each: {runs}" for gpus, runs in wide.items()]
+    saving = sum(one.recomputes for one in demands)
+    return ", ".join([*told, *([f"runs that recompute activations to fit into memory: {saving}"] if saving else [])])
+
+
+def describe_demand(demand: Demand) -> str:
+    """Describe in words which resources a run needs."""
+    gpu = f" and {demand.gpu:g} GPU" if demand.gpu else ""
+    needs = f"{demand.cpus:g} CPU{gpu}"
+    return f"{demand.workers} workers of {needs} each" if demand.workers > 1 else f"1 worker of {needs}"

@@ -1,0 +1,70 @@
+"""Notice that the head of the Ray cluster has failed.
+
+The head is the process that manages a Ray cluster, and no run can continue without it. When the connection to the
+head is lost, Ray itself waits 60 s, prints its own messages, and ends the driver.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from collections.abc import Callable
+
+import ray
+from ray.exceptions import RayError
+
+from harness.scheduling.nodes import living
+from harness.scheduling.ray_cluster import parse_address
+
+EVERY_SECONDS = 2.0
+# seconds without an answer after which the head of Ray counts as lost; Ray itself waits longer
+LOST_SECONDS = 30.0
+
+
+def answers(address: str) -> bool:
+    """Return whether a server accepts connections at the address `host:port`."""
+    try:
+        socket.create_connection(parse_address(address), EVERY_SECONDS).close()
+    except OSError:
+        return False
+    return True
+
+
+class HeadWatchdog:
+    """Calls the function `lost` from a background thread once `there` has returned False for LOST_SECONDS."""
+
+    def __init__(self, there: Callable[[], bool], lost: Callable[[], None]) -> None:
+        self._there, self._lost = there, lost
+        self._over = threading.Event()
+        self._thread = threading.Thread(target=self._watch, name="head", daemon=True)
+
+    def __enter__(self) -> HeadWatchdog:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._over.set()
+
+    def _watch(self) -> None:
+        answered = time.monotonic()
+        while not self._over.wait(EVERY_SECONDS):
+            if self._there():
+                answered = time.monotonic()
+            elif time.monotonic() - answered >= LOST_SECONDS:
+                self._lost()
+                return
+
+
+def anchor() -> Callable[[], bool]:
+    """Return a function that says whether the head of Ray and the node of this process are alive; runs need both."""
+    here = ray.get_runtime_context()
+    head, own = here.gcs_address, here.get_node_id()
+
+    def there() -> bool:
+        try:
+            return answers(head) and own in living()
+        except (RayError, RuntimeError):  # Ray's head process answered, but Ray failed afterwards
+            return False
+
+    return there

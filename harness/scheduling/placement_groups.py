@@ -1,0 +1,41 @@
+"""Release the placement groups, Ray's reservations of CPUs and GPUs, that dead processes have left behind."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import ray
+from ray.core.generated.gcs_pb2 import PlacementGroupTableData
+from ray.tune import Callback
+from ray.util.placement_group import PlacementGroup, remove_placement_group
+
+
+def release_abandoned() -> None:
+    """Release the CPUs and GPUs that processes of this sweep had reserved before they died.
+
+    Ray keeps such reservations (placement groups) until the sweep ends, and moves those of a lost node to the next free
+    node. Ray Train releases them only if Ray's dashboard is running.
+    """
+    job = ray.get_runtime_context().get_job_id()
+    table = ray._private.state.state._connect_and_get_accessor().get_placement_group_table()
+    for group in map(PlacementGroupTableData.FromString, table):
+        creator = ray.ActorID(group.creator_actor_id)  # nil if the sweep itself has made the reservation
+        if group.state == group.REMOVED or group.creator_job_id.hex() != job or creator.is_nil():
+            continue
+        if ray._private.state.actors(creator.hex()).get("State") == "DEAD":
+            remove_placement_group(PlacementGroup(ray.PlacementGroupID(group.placement_group_id)))
+
+
+class AbandonedPlaces(Callback):
+    """Regularly releases the places of runs that have died, so that their next attempts can use these places."""
+
+    EVERY_SECONDS = 15.0
+
+    def __init__(self) -> None:
+        self._looked = time.monotonic()
+
+    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
+        if time.monotonic() - self._looked >= self.EVERY_SECONDS:
+            release_abandoned()
+            self._looked = time.monotonic()

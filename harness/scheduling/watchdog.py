@@ -1,0 +1,99 @@
+"""End the processes of runs that hang, so that these runs are tried again."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import ray
+from ray.tune import Callback
+
+from harness.core.units import format_duration
+from harness.execution.run_observer import read_progress
+from harness.planning.progress import patience_s
+from harness.scheduling.nodes import on_node
+from harness.tracking.lease import Owner, last_beat, read_owner
+from harness.tracking.record import Runs
+
+LOOK_SECONDS = 60.0
+# Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.
+RUNS_PER_LOOK = 120
+# The live view reports a run after `patience_s` seconds without an update. After HANGING times as many seconds, the
+# process of the run is ended.
+HANGING = 4
+FROZEN_SECONDS = 900.0  # a process is ended if it does not renew its lease for this long
+
+
+def kill_process(owner: Owner) -> None:
+    """Ask the node on which a process runs to end it, without waiting for the answer."""
+    kill = ray.remote(num_cpus=0)(Owner.kill)
+    for node in ray.nodes():
+        if node["Alive"] and node["NodeManagerHostname"] == owner.host:
+            kill.options(scheduling_strategy=on_node(node["NodeID"])).remote(owner)
+
+
+class HangingRuns(Callback):
+    """Ends the process of each run that makes no more updates, for example because the process is frozen.
+
+    Ray then reports that the process has died, and the run is tried again like every run that has lost its worker. A
+    process that still renews its lease is ended only if this object has seen it make updates, because copying a dataset
+    to the node before the first update can take hours. The time is measured in looks, so it does not count while this
+    process is stopped too.
+    """
+
+    def __init__(
+        self,
+        runs: Runs,
+        say: Callable[[str], None],
+        kill: Callable[[Owner], None] = kill_process,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
+        self._looked, self._every_s = -math.inf, LOOK_SECONDS
+        # for each attempt: its number of updates, and for how many seconds this number has not changed
+        self._seen: dict[Path, tuple[int, float]] = {}
+        # for each attempt: the last renewal of its lease, and for how many seconds there was no other
+        self._beats: dict[Path, tuple[int | None, float]] = {}
+
+    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
+        """Look at all runs that Ray Tune is executing, unless the last look was too recent."""
+        if self._clock() - self._looked < self._every_s:
+            return
+        self._looked = self._clock()
+        before, self._seen = self._seen, {}
+        beats, self._beats = self._beats, {}
+        running = [trial.config["key"] for trial in trials if trial.status == "RUNNING"]
+        for key in running:
+            with suppress(OSError):  # shared storage fails now and then
+                folder = self._runs.folder(key)
+                owner = read_owner(folder)
+                if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
+                    self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
+                    self._kill(owner)
+        self._every_s = LOOK_SECONDS * max(1.0, len(running) / RUNS_PER_LOOK)
+
+    def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
+        """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
+        beat = last_beat(folder)
+        last, silent_s = before.get(folder, (None, 0.0))
+        silent_s = silent_s + self._every_s if beat == last else 0.0
+        if silent_s >= FROZEN_SECONDS:
+            return f"no sign of life for {format_duration(silent_s)}"
+        self._beats[folder] = beat, silent_s
+        return None
+
+    def _stuck(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
+        """Describe the problem if the process has made updates, but none for a long time."""
+        seen = read_progress(folder)
+        if seen is None or seen.done == seen.total or seen.updates_per_s <= 0:
+            return None
+        done, still_s = before.get(folder, (seen.done, -math.inf))
+        still_s = still_s + self._every_s if done == seen.done else 0.0
+        if still_s > HANGING * patience_s(seen):
+            return f"no update for {format_duration(still_s)}"
+        self._seen[folder] = seen.done, still_s
+        return None
