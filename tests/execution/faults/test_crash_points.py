@@ -1,4 +1,4 @@
-"""End a pretraining and its evaluation at every operation that changes a file, resume them, and compare all results.
+"""End a pretraining and its evaluation at operations that change a file, resume them, and compare all results.
 
 The process ends without cleaning up: before the operation, after it, or after it with torn files. A torn file has lost
 half of the bytes that were written since its last fsync, as after a power failure. Leases are never synced, so they are
@@ -13,9 +13,9 @@ import os
 import shutil
 import traceback
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
-from multiprocessing import get_context
+from multiprocessing.pool import Pool
 from pathlib import Path
 from typing import Any
 
@@ -31,12 +31,15 @@ from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Runs, write_spec
+from tests.support.ranks import quick_start
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 Tiny = tuple[Pretrain, Linear]
 OPERATIONS = ("fsync", "replace", "rename", "link", "unlink", "mkdir", "rmdir")
 CRASHED = 77  # the exit code of a process that has reached its crash point
 IMAGES, BATCH = 12, 4  # three updates, so that a checkpoint is deleted too
+MOMENTS = ("before", "after", "torn")
+SAMPLE_STRIDE = 19  # a prime, so that the sample meets different steps of the atomic writes, which repeat
 
 
 class Crash:
@@ -108,35 +111,48 @@ def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
     return code == CRASHED
 
 
-def try_every_point(specs: Tiny, place: RunContext, how: str) -> Counter[str]:
-    """Crash and resume at each point; count the points, and the torn leases that were left."""
-    patch, folder, seen = pytest.MonkeyPatch(), Path(place.runs), Counter[str]()
-    patch.setattr(local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), excerpt=IMAGES))
-    patch.setattr(run_observer, "EVERY_SECONDS", 0.0)  # the operations must not depend on the speed of the machine
-    patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
-    if how == "torn":  # a torn lease names no process, so it has to expire
-        patch.setattr(lease, "TIMEOUT_SECONDS", 0.0)
-    undisturbed = outcome(specs, place)
-    for point in itertools.count():
-        shutil.rmtree(folder)
-        if not crashes(specs, place, Crash(folder, point, how)):
-            break
-        seen["points"] += 1
-        seen["torn leases"] += sum(not lease.read_owner(one.parent) for one in folder.glob("*/attempt-*/lease.json"))
-        assert outcome(specs, place) == undisturbed, f"operation {point}"
-    return seen
+def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int) -> Counter[str]:
+    """Crash and resume at every `stride`-th point; count the points, and the torn leases that were left."""
+    folder, counts = Path(place.runs), Counter[str]()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), excerpt=IMAGES))
+        patch.setattr(run_observer, "EVERY_SECONDS", 0.0)  # the operations must not depend on the machine's speed
+        patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
+        if how == "torn":  # a torn lease names no process, so it has to expire
+            patch.setattr(lease, "TIMEOUT_SECONDS", 0.0)
+        undisturbed = outcome(specs, place)
+        for point in itertools.count(first, stride):
+            shutil.rmtree(folder)
+            if not crashes(specs, place, Crash(folder, point, how)):
+                break
+            counts["points"] += 1
+            leases = folder.glob("*/attempt-*/lease.json")
+            counts["torn leases"] += sum(not lease.read_owner(path.parent) for path in leases)
+            assert outcome(specs, place) == undisturbed, f"operation {point}"
+    return counts
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("how", ["before", "after", "torn"])
-def test_no_crash_changes_a_result(how: str, tiny: Tiny, place: RunContext) -> None:
+@pytest.fixture(scope="module")
+def process() -> Iterator[Pool]:
+    """Return a process that can be forked, unlike that of the tests, in which earlier tests have started threads."""
+    with quick_start().Pool(1) as pool:
+        yield pool
+
+
+@pytest.mark.parametrize(
+    "stride",
+    [
+        pytest.param(SAMPLE_STRIDE, marks=pytest.mark.slow, id="sample"),
+        pytest.param(1, marks=[pytest.mark.soak, pytest.mark.timeout(1800)], id="all"),
+    ],
+)
+@pytest.mark.parametrize("how", MOMENTS)
+def test_no_crash_changes_a_result(how: str, stride: int, tiny: Tiny, place: RunContext, process: Pool) -> None:
     """Check that results, curves and weights are the same to the bit, at whichever operation the process has died."""
     subject = pretrain(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
     specs = subject, replace(tiny[1], subject=run_key(subject), batch=BATCH)
-    # the process of the tests cannot be forked, because earlier tests have started threads in it
-    with get_context("spawn").Pool(1) as pool:
-        seen = pool.apply(try_every_point, (specs, replace(place, checkpoint_seconds=0.0), how))
-    print(f"{how}: {dict(seen)}")
-    assert seen["points"] > 100
-    assert bool(seen["torn leases"]) == (how == "torn")
+    first = MOMENTS.index(how) * stride // len(MOMENTS)  # the three samples have no point in common
+    counts = process.apply(try_points, (specs, replace(place, checkpoint_seconds=0.0), how, first, stride))
+    print(f"{how}: {dict(counts)}")
+    assert counts["points"] > 100 / stride
+    assert bool(counts["torn leases"]) == (how == "torn")
