@@ -174,14 +174,18 @@ def reached(runs: Runs, works: Sequence[Callable[[Runs], None]], schedule: Seque
 
 
 ONE, TWO = partial(work, "one"), partial(work, "two")
+SOAK = [pytest.mark.soak, pytest.mark.timeout(1800)]
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("works", "most_switches"),
-    [((ONE, look), math.inf), ((ONE, TWO), 3), ((ONE, TWO, look), 1)],
-    ids=["owner and look", "two owners", "two owners and look"],
+    [
+        pytest.param((ONE, look), 1, marks=pytest.mark.slow, id="owner and look, one switch"),
+        pytest.param((ONE, TWO), 1, marks=pytest.mark.slow, id="two owners, one switch"),
+        pytest.param((ONE, look), math.inf, marks=SOAK, id="owner and look"),
+        pytest.param((ONE, TWO), 3, marks=SOAK, id="two owners"),
+        pytest.param((ONE, TWO, look), 1, marks=SOAK, id="two owners and look"),
+    ],
 )
 def test_every_interleaving(storage: Path, works: Sequence[Callable[[Runs], None]], most_switches: float) -> None:
     """Check after each operation that a finished run stays unchanged, and that a new process can finish the run."""
