@@ -1,7 +1,7 @@
-"""Damage files of every format at random, and check that each file is either read or refused with a clear message.
+"""Damage files of every format, and check that each file is either read or refused with a clear message.
 
-Normally, the same thousands of damaged files are tested each time. With `pytest --hypothesis-profile=search`, files are
-damaged in new ways each time.
+The corpus is a fixed set of damaged files. Hypothesis adds thousands more, which are new each time with
+`pytest --hypothesis-profile=search`, and atheris searches for damage that reaches new code.
 """
 
 from __future__ import annotations
@@ -12,17 +12,19 @@ import importlib.util
 import io
 import json
 import os
+import random
 import re
 import shutil
+import struct
 import subprocess
 import sys
 import tarfile
 import tempfile
 import zipfile
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -205,42 +207,65 @@ KINDS: dict[str, list[tuple[Write, Read, int]]] = {
 }
 
 
-ODD = st.sampled_from([None, True, -1, 1 << 70, 1e300, "", "\x1b[2J\n", [], {}, [[]], {"not_finite": "nan"}])
+ODD_VALUES = [None, True, -1, 1 << 70, 1e300, "", "\x1b[2J\n", [], {}, [[]], {"not_finite": "nan"}]
+ODD_BYTES = [b"\xff" * 4, b"\xff" * 8, b"\xff\xff\xff\x7f", b"\0" * 8, b"\x1b[2J\n", b"-1", b"1e999"]
+CORPUS_SHARE = 0.1  # the size of the corpus, as a fraction of the numbers in KINDS
+# Damage that once caused a traceback or a crash: for each suffix of a file, bytes and what replaces them.
+KNOWN_DAMAGE = {
+    ".parquet": [
+        (b"label", b"\x9fabel"),  # names of columns that are not UTF-8
+        (b"bytes", b"\x9fytes"),
+        (b"\x16\x04", b"\x16\x06"),  # a file of two rows that declares three
+    ],
+    ".mat": [
+        (struct.pack("<II", 5, 8), struct.pack("<II", 5, 1)),  # an array without dimensions
+        (b"labels\0\0", b"labels\0\0" + struct.pack("<II", 14, 0)),  # an array in the place of the numbers
+    ],
+}
 
 
-@st.composite
-def forged(draw: st.DrawFn, content: bytes) -> bytes:
+def forge(content: bytes, draw: random.Random) -> bytes:
     """Return a results file in which one value is replaced by an unexpected one, but whose digest is correct."""
-    told = json.loads(content)
-    key = draw(st.sampled_from(sorted(told["runs"])))
-    place: Any = told["runs"][key]
+    document = json.loads(content)
+    place = run = document["runs"][draw.choice(sorted(document["runs"]))]
     while True:
-        name = draw(st.sampled_from(sorted(place) if isinstance(place, dict) else range(len(place))))
-        if not (isinstance(place[name], dict | list) and place[name] and draw(st.booleans())):
+        name = draw.choice(sorted(place) if isinstance(place, dict) else range(len(place)))
+        if not (isinstance(place[name], dict | list) and place[name] and draw.choice([False, True])):
             break
         place = place[name]
-    place[name] = draw(ODD)
-    told["runs"][key]["digest"] = _digest(told["runs"][key])
-    return json.dumps(told).encode()
+    place[name] = draw.choice(ODD_VALUES)
+    run["digest"] = _digest(run)
+    return json.dumps(document).encode()
 
 
-@st.composite
-def damaged(draw: st.DrawFn, content: bytes) -> bytes:
+def damage(path: Path, draw: random.Random) -> bytes:
     """Return the content of a file after one to three random parts were removed, repeated or overwritten."""
-    for _ in range(draw(st.integers(1, 3))):
-        start = draw(st.integers(0, len(content)))
-        end = start + draw(st.sampled_from([0, 1, 2, 4, 8, 100, len(content)]))
-        put = draw(
-            st.one_of(
-                st.binary(max_size=8),
-                st.sampled_from(
-                    [b"\xff" * 4, b"\xff" * 8, b"\xff\xff\xff\x7f", b"\0" * 8, b"\x1b[2J\n", b"-1", b"1e999"]
-                ),
-                st.just(content[start:end] * 2),
-            )
-        )
-        content = content[:start] + put + content[end:]
+    content = path.read_bytes()
+    if path.name == "forged.json":
+        return forge(content, draw)
+    for _ in range(draw.randint(1, 3)):
+        start = draw.randint(0, len(content))
+        end = start + draw.choice([0, 1, 2, 4, 8, 100, len(content)])
+        noise = bytes(draw.randint(0, 255) for _ in range(draw.randint(0, 8)))
+        content = content[:start] + draw.choice([noise, draw.choice(ODD_BYTES), content[start:end] * 2]) + content[end:]
     return content
+
+
+def read_corpus(kinds: list[str], root: Path) -> tuple[Counter[str], set[bytes]]:
+    """Read the fixed corpus; return the number of refused files of each kind, and the known damage that was refused."""
+    refused, known = Counter[str](), set[bytes]()
+    for kind in kinds:
+        (root / kind).mkdir()
+        for read, folder, files, examples in originals(kind, root / kind):
+            for seed in range(round(CORPUS_SHARE * examples)):
+                path = files[seed % len(files)]
+                refused[kind] += is_refused(read, folder, path, damage(path, random.Random(f"{folder.name} {seed}")))
+            for path in files:
+                content = path.read_bytes()
+                for old, new in KNOWN_DAMAGE.get(path.suffix, ()):
+                    if old in content and is_refused(read, folder, path, content.replace(old, new)):
+                        known.add(new)
+    return refused, known
 
 
 def read_damaged(kind: str, root: Path, search: bool) -> int:
@@ -282,19 +307,24 @@ def _read_damaged(read: Read, folder: Path, files: list[Path], examples: int, se
     unhurried = settings(deadline=None, suppress_health_check=list(HealthCheck))
 
     @settings(unhurried, max_examples=examples, derandomize=not search, database=None)
-    @given(st.data())
-    def attempt(data: st.DataObject) -> None:
+    @given(st.sampled_from(files), st.randoms(use_true_random=False))
+    def attempt(path: Path, draw: random.Random) -> None:
         nonlocal refused
-        path = data.draw(st.sampled_from(files))
-        whole = path.read_bytes()
-        content = data.draw(forged(whole) if path.name == "forged.json" else damaged(whole))
-        refused += is_refused(read, folder, path, content)
+        refused += is_refused(read, folder, path, damage(path, draw))
 
     attempt()
     return refused
 
 
-@pytest.mark.long
+@pytest.mark.slow
+def test_the_corpus_causes_no_traceback(tmp_path: Path) -> None:
+    """Check a fixed set of damaged files of every kind, all in one child process, whose start takes seconds."""
+    refused, known = run_limited(read_corpus, list(KINDS), tmp_path, room=2 * ROOM, files="corpus", preload="torch")
+    assert [kind for kind in KINDS if not refused[kind]] == [], "the damage was never noticed"
+    assert known == {new for changes in KNOWN_DAMAGE.values() for _, new in changes}
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_damaged_files_cause_no_traceback(kind: str, tmp_path: Path) -> None:
     """Check that damaged files cause only errors with a message for the user, and never a traceback or a crash.
@@ -308,7 +338,7 @@ def test_damaged_files_cause_no_traceback(kind: str, tmp_path: Path) -> None:
     assert refused > 0, "the damage was never noticed"
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_atheris_finds_no_traceback(kind: str, tmp_path: Path) -> None:
