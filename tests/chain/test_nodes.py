@@ -1,4 +1,7 @@
-"""Test a sweep on a simulated Ray cluster whose nodes join and leave."""
+"""Test a sweep on a simulated Ray cluster whose nodes join and leave.
+
+The tests of `make test-all` share one cluster, and each leaves it with one worker node; the last test kills its head.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +29,7 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, Runs
 from tests.support import RAY_HEAD, python_path
 from tests.support.checkout import Checkout, edited
+from tests.support.planted_faults import assert_rehearsal_finds
 from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks
 
@@ -90,6 +94,12 @@ def owners(checkout: Checkout) -> dict[str, int]:
     return found
 
 
+def last_update(attempt: Path) -> int:
+    """Return the number of updates that an attempt has reported, with those of earlier attempts."""
+    progress = read_progress(attempt)
+    return progress.done if progress else 0
+
+
 def node_of(cluster: Cluster, pid: int) -> Any:
     """Return the simulated node on which a process runs."""
     parents = {parent.pid for parent in psutil.Process(pid).parents()}
@@ -104,6 +114,13 @@ def kill_node_of(cluster: Cluster, pid: int) -> set[int]:
         os.kill(one, signal.SIGKILL)
     cluster.remove_node(node, allow_graceful=False)
     return everything
+
+
+def drain(cluster: Cluster, node: Any) -> None:
+    """Tell Ray that a node will soon be shut down."""
+    command = [str(Path(sys.executable).with_name("ray")), "drain-node", "--address", cluster.address]
+    reason = ["--reason", "DRAIN_NODE_REASON_PREEMPTION", "--reason-message", "test"]
+    subprocess.run([*command, "--node-id", node.node_id, *reason], check=True, capture_output=True)
 
 
 def raylet(node: Any) -> int:
@@ -166,7 +183,46 @@ def test_a_node_with_another_version_of_torch_is_refused(
     cluster.remove_node(node, allow_graceful=False)
 
 
-@pytest.mark.long
+@pytest.mark.slow
+def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_code: str, tmp_path: Path) -> None:
+    """Check that a run loses no update when Ray drains its node, and no bit of its results when its next node dies.
+
+    Ray drains the node of a spot machine before it is shut down. All nodes use the code of the driver.
+    """
+    checkout = Checkout(tmp_path, epochs=3, cells={"long": {}}, pause_s=3.0)
+    runs, pipes = Runs(checkout.home / "runs"), {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
+    with Child(**checkout.command(*COMMAND, **reaching(cluster), HARNESS_THREADS="1"), **pipes) as driver:
+        ((key, pid),) = driver.until(lambda: owners(checkout)).items()
+        drained, second = node_of(cluster, pid), runs.base(key) / "attempt-2"
+        drain(cluster, drained)
+        owner = driver.until(lambda: read_owner(second))
+        saved = last_update(runs.base(key) / "attempt-1")
+        driver.until(lambda: last_update(second) > saved)
+        assert node_of(cluster, owner.pid) is not drained
+        assert MetricLog(second / "spool.jsonl").history()[1] == 0, "an update was repeated, because it was not saved"
+        cluster.remove_node(drained, allow_graceful=False)
+
+        assert seem_elsewhere(checkout, kill_node_of(cluster, owner.pid)) == {key}
+        checkout.hurry()
+        cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
+        output, complaint = driver.communicate()
+    assert (driver.returncode, complaint) == (0, ""), output
+    failures = _lines(runs.base(key) / "attempts.jsonl")
+    assert {line["fault"] for line in failures} == {"node or worker"}
+    assert "node.example" in {line["node"] for line in failures}
+    done = records(runs)
+    assert len(done) == 2
+    _assert_as_undisturbed(runs, done, checkout.home / "data", tmp_path / "undisturbed")
+
+
+@pytest.mark.slow
+def test_a_rehearsal_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
+    """Check that an encoder that cannot be saved, which would cost a whole training, is found on the nodes."""
+    assert_rehearsal_finds(("unsaved",), tmp_path, **reaching(cluster))
+
+
+@pytest.mark.soak
 def test_runs_of_a_dead_node_continue_on_others(
     checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
 ) -> None:
@@ -218,10 +274,11 @@ def _assert_as_undisturbed(runs: Runs, done: dict[str, Record], data: Path, home
     for spec in runs.path.glob("*/spec.json"):
         (home / "runs" / spec.parent.name).mkdir(exist_ok=True)
         shutil.copy(spec, home / "runs" / spec.parent.name)
-    pretrainings = [key for key, record in done.items() if record.kind == "pretrain"]
-    on_two_ranks(rank_main, pretrainings, place)
-    for key in done.keys() - set(pretrainings):
-        execute(key, place)
+    for key in sorted(done, key=lambda key: done[key].kind != "pretrain"):  # evaluations need their encoders
+        if done[key].environment["world"] == 2:
+            on_two_ranks(rank_main, key, place)
+        else:
+            execute(key, place)
     undisturbed = Runs(home / "runs")
     for key, record in records(undisturbed).items():
         assert record.results == done[key].results
@@ -231,13 +288,12 @@ def _assert_as_undisturbed(runs: Runs, done: dict[str, Record], data: Path, home
         ]
 
 
-def rank_main(_rank: int, keys: list[str], place: RunContext) -> None:
-    """Execute the runs with these keys, as one of the two ranks that share each run."""
-    for key in keys:
-        execute(key, place)
+def rank_main(_rank: int, key: str, place: RunContext) -> None:
+    """Execute a run as one of its two ranks."""
+    execute(key, place)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> None:
     """Check that a run gets back the CPUs that Ray Train's dead controller had reserved; the cluster has no others."""
     checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
@@ -257,36 +313,7 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     assert {line["fault"] for line in _lines(runs.base(key) / "attempts.jsonl")} == {"node or worker"}
 
 
-@pytest.mark.long
-def test_a_run_leaves_a_node_that_will_be_shut_down(tmp_path: Path) -> None:
-    """Check that a run saves its progress when Ray drains its node, as for a spot machine, and continues elsewhere."""
-    checkout = Checkout(tmp_path, epochs=20, cells={"long": {}}, pause_s=0.2)
-    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    try:
-        for _ in range(2):
-            nodes.add_node(num_cpus=1)
-        with Child(**checkout.command(*COMMAND, **reaching(nodes)), **pipes) as driver:
-            ((key, pid),) = driver.until(lambda: owners(checkout)).items()
-            left = node_of(nodes, pid)
-            drain = [str(Path(sys.executable).with_name("ray")), "drain-node", "--address", nodes.address]
-            why = ["--reason", "DRAIN_NODE_REASON_PREEMPTION", "--reason-message", "test"]
-            subprocess.run([*drain, "--node-id", left.node_id, *why], check=True, capture_output=True)
-            base = Runs(checkout.home / "runs").base(key)
-            second = driver.until(lambda: read_owner(base / "attempt-2"))
-            assert node_of(nodes, second.pid) is not left
-            nodes.remove_node(left, allow_graceful=False)
-            said, complaint = driver.communicate()
-    finally:
-        nodes.shutdown()
-    assert driver.returncode == 0, said + complaint
-    points, forgotten = MetricLog(base / "attempt-2" / "spool.jsonl").history()
-    assert points[-1].step > 100
-    assert forgotten == 0, "an update was repeated, because its results were not saved"
-    assert not any(line["fault"] == "run" for path in base.glob("attempts.jsonl") for line in _lines(path))
-
-
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
     """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
     checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"

@@ -3,77 +3,28 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from harness.tracking.record import Runs
 from tests.support.checkout import Checkout
+from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
-# Settings of the cells in which faults are planted, and what is printed about each fault.
-CELLS: dict[str, dict[str, Any]] = {
-    "whole": {},  # must be first, because a rehearsal evaluates only the encoder of the first cell
-    "unsaved": {"objective.normalization": "layer"},
-    "full": {"objective.normalization": "batch"},
-    "dying": {"objective.target": "online", "objective.tau_base": None},
-}
-SAID = {
-    "unsaved": ["an encoder that cannot be saved"],
-    "whole": ["linear", "Input/output error"],
-    "full": ["no space is left for"],
-    "dying": ["its process died"],
-}
 
 
-def problems(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
-    """Return the first problem that `harness rehearse` has printed for each affected row of Table 5b, by row id."""
-    told = [line.removeprefix("problem: ") for line in ended.stdout.splitlines() if "problem: " in line]
-    return {line.split("table5b:")[1].split()[0]: line for line in reversed(told)}
-
-
-@pytest.mark.parametrize("rows", [("unsaved",), pytest.param(tuple(CELLS), marks=pytest.mark.long)], ids=["one", "all"])
-def test_faults_at_the_end_of_a_run_are_found(rows: tuple[str, ...], tmp_path: Path) -> None:
+@pytest.mark.soak
+def test_faults_at_the_end_of_a_run_are_found(tmp_path: Path) -> None:
     """Check that faults that would otherwise cost a whole training are found.
 
     The faults are an encoder that cannot be saved, a disk without space for checkpoints, a process that dies, and an
-    evaluation that cannot read its images. CI tests only the first fault, because each attempt at a run starts a
-    process that imports Ray and torch. More faults are tested in tests/execution/test_rehearsal.py.
+    evaluation that cannot read its images. test_nodes.py tests the first fault alone, on a cluster.
     """
-    checkout = Checkout(tmp_path, cells={row: CELLS[row] for row in rows})
-    checkout.plant(
-        "training/pretraining.py",
-        "        save_encoder(path, self.state.online.encoder)\n",
-        '        if self.spec.objective.normalization == "layer":\n'
-        '            raise RuntimeError("an encoder that cannot be saved")\n',
-    )
-    checkout.plant(
-        "training/pretraining.py",
-        "        history = self.state.history\n        names = (",
-        '        if self.spec.objective.target == "online":\n            __import__("os")._exit(3)\n',
-    )
-    checkout.plant(
-        "training/pretraining.py",
-        "        state = self.state.state_dict()\n",
-        '        if self.spec.objective.normalization == "batch":\n'
-        '            raise OSError(28, "No space left on device")\n',
-    )
-    checkout.plant(
-        "evaluation/linear.py",
-        "        self._feed = Feed(spec, (training_view(spec.data),), dataset, ranks)\n",
-        '        raise OSError(5, "Input/output error", "train.beton")\n',
-    )
-    ended = checkout.harness("rehearse", "table5b")
-    assert ended.returncode == 1, ended.stdout + ended.stderr
-    found = problems(ended)
-    assert set(found) == set(rows)
-    assert all(text in found[row] for row in rows for text in SAID[row]), found
-    assert not (checkout.home / "runs").exists(), "a rehearsal must not write into the folder of real runs"
+    assert_rehearsal_finds(tuple(CELLS), tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     """Check that a rehearsal reports the reason if one of two ranks dies or hangs in the last update."""
     checkout = Checkout(tmp_path, cells={"dying": {}, "hanging": {"objective.normalization": "layer"}})
@@ -92,7 +43,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     assert "did not answer in time" in found["hanging"]
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_table_without_faults(tmp_path: Path) -> None:
     """Check that `harness rehearse` really trains, resumes a killed run and measures the speed if it finds no problem.
 

@@ -47,9 +47,12 @@ class Checkout:
             profile["untrained"] = cells is None
             profile["linear"]["epochs"] = {"value": 2}
         if pause_s:
-            self.plant(
-                "training/loop.py", "        task = self.task\n        try:\n", f"        time.sleep({pause_s})\n"
-            )
+            pause = f"        time.sleep(0 if __import__('os').path.exists('{self.root}/hurry') else {pause_s})\n"
+            self.plant("training/loop.py", "        task = self.task\n        try:\n", pause)
+
+    def hurry(self) -> None:
+        """End the pauses before updates, also in the runs that have started."""
+        (self.root / "hurry").touch()
 
     def plant(self, file: str, code: str, fault: str) -> None:
         """Insert the code `fault` before the line `code` in a file of the package, to make the package fail there."""

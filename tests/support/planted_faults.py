@@ -1,0 +1,62 @@
+"""Plant faults at the end of runs, and check that `harness rehearse` reports them."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from tests.support.checkout import Checkout
+
+# Settings of the cells in which faults are planted, and what is printed about each fault.
+CELLS: dict[str, dict[str, Any]] = {
+    "whole": {},  # must be first, because a rehearsal evaluates only the encoder of the first cell
+    "unsaved": {"objective.normalization": "layer"},
+    "full": {"objective.normalization": "batch"},
+    "dying": {"objective.target": "online", "objective.tau_base": None},
+}
+MESSAGES = {
+    "unsaved": ["an encoder that cannot be saved"],
+    "whole": ["linear", "Input/output error"],
+    "full": ["no space is left for"],
+    "dying": ["its process died"],
+}
+
+
+def problems(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
+    """Return the first problem that `harness rehearse` has printed for each affected row of Table 5b, by row id."""
+    lines = [line.removeprefix("problem: ") for line in ended.stdout.splitlines() if "problem: " in line]
+    return {line.split("table5b:")[1].split()[0]: line for line in reversed(lines)}
+
+
+def assert_rehearsal_finds(rows: tuple[str, ...], folder: Path, **variables: str) -> None:
+    """Rehearse a table with these rows of CELLS, and check that the fault of each row is reported."""
+    checkout = Checkout(folder, cells={row: CELLS[row] for row in rows})
+    checkout.plant(
+        "training/pretraining.py",
+        "        save_encoder(path, self.state.online.encoder)\n",
+        '        if self.spec.objective.normalization == "layer":\n'
+        '            raise RuntimeError("an encoder that cannot be saved")\n',
+    )
+    checkout.plant(
+        "training/pretraining.py",
+        "        history = self.state.history\n        names = (",
+        '        if self.spec.objective.target == "online":\n            __import__("os")._exit(3)\n',
+    )
+    checkout.plant(
+        "training/pretraining.py",
+        "        state = self.state.state_dict()\n",
+        '        if self.spec.objective.normalization == "batch":\n'
+        '            raise OSError(28, "No space left on device")\n',
+    )
+    checkout.plant(
+        "evaluation/linear.py",
+        "        self._feed = Feed(spec, (training_view(spec.data),), dataset, ranks)\n",
+        '        raise OSError(5, "Input/output error", "train.beton")\n',
+    )
+    ended = checkout.harness("rehearse", "table5b", **variables)
+    assert ended.returncode == 1, ended.stdout + ended.stderr
+    reported = problems(ended)
+    assert set(reported) == set(rows), ended.stdout
+    assert all(text in reported[row] for row in rows for text in MESSAGES[row]), reported
+    assert not (checkout.home / "runs").exists(), "a rehearsal must not write into the folder of real runs"
