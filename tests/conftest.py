@@ -7,6 +7,7 @@ import gc
 import importlib.util
 import os
 import shutil
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -49,15 +50,20 @@ settings.register_profile("search", deadline=None, max_examples=500)  # --hypoth
 settings.load_profile("repeatable")
 
 
+@pytest.hookimpl(trylast=True)  # after `-m` has selected the tests
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip tests whose requirement (FFCV or a GPU) is missing, and run tests that need Ray before all others.
+    """Skip tests whose requirement (FFCV or a GPU) is missing, and start with the files that take longest.
 
-    Long tests get a longer time limit, because they take several times their usual minutes on a busy machine.
+    A slow file that started last would run alone. The tests of `make soak` and `make calibrate` get a longer time
+    limit, because they take several times their usual minutes on a busy machine.
     """
+    markers = defaultdict[Path, set[str]](set)
     for item in items:
-        if item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
+        names = {marker.name for marker in item.iter_markers()}
+        markers[item.path] |= names
+        if names & {"soak", "calibrate"} and "timeout" not in names:
             item.add_marker(pytest.mark.timeout(1200))
-    items.sort(key=lambda item: item.get_closest_marker("ray") is None)
+    items.sort(key=lambda item: [name not in markers[item.path] for name in ("ray", "server", "browser", "slow")])
     missing = {"ffcv": importlib.util.find_spec("ffcv") is None, "gpu": not torch.cuda.is_available()}
     for name in (name for name, lacking in missing.items() if lacking):
         for item in items:

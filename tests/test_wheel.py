@@ -88,7 +88,7 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.ray
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(1800)  # uv may have to download torch
 def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> None:
     """Check that the extra `all` names every package that a sweep needs, from the training to the page."""

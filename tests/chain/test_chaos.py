@@ -10,7 +10,7 @@ from tests.support.programs.postgres import WITHOUT, find_postgres
 from tests.support.stress.chaos import Chaos
 from tests.support.stress.sweep_faults import Fault
 
-pytestmark = [pytest.mark.long, pytest.mark.ray]
+pytestmark = [pytest.mark.soak, pytest.mark.ray]
 
 
 @pytest.mark.server

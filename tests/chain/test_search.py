@@ -20,7 +20,7 @@ def ended(runs: Runs) -> dict[str, float | None]:
     return {record.key: record.ended_unix_s for record in records if record is not None and record.state == "done"}
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.ray
 @pytest.mark.timeout(1200)
 def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import pytest
 from harness.tracking.record import Record, Runs
 from tests.support.checkout import Checkout
 
-pytestmark = [pytest.mark.long, pytest.mark.ray, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.soak, pytest.mark.ray, pytest.mark.timeout(1200)]
 ONE_GPU = '{"GPU": 1}'
 
 

@@ -32,7 +32,7 @@ def environment(home: Path) -> dict[str, str]:
     return kept | FAIR_RAY | python_path(CHECKOUT) | {"HARNESS_HOME": str(home)}
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.ray
 @pytest.mark.timeout(1200)
 def test_a_stopped_job_is_requeued_and_completes_the_table(slurm: Slurm, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from tests.support.checkout import Checkout
 from tests.support.processes import Child
 from tests.support.stress.sweep_faults import COMMAND, ISOLATED
 
-pytestmark = [pytest.mark.long, pytest.mark.ray, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.soak, pytest.mark.ray, pytest.mark.timeout(1200)]
 
 
 @pytest.mark.parametrize("isolation", [(), ISOLATED], ids=["alike", "one in a container"])

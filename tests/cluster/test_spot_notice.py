@@ -56,7 +56,7 @@ def test_only_a_notice_drains_the_node(answers: list[int]) -> None:
 
 
 @pytest.mark.ray
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.usefixtures("answers")
 def test_a_sweep_sees_that_the_node_leaves() -> None:
     """Check with a real Ray that the script drains the node on which it runs."""

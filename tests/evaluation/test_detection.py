@@ -263,7 +263,7 @@ def calibrated(scenes: Dataset) -> ResNet:
     return encoder
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_it_learns(spec: Detection, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a short training finds many more objects than predicting the mean box everywhere."""
     more = replace(spec, edges=(32, 48), test_edge=40, anchors=(12, 24), learning_rate=0.02, drops=(0.9,))

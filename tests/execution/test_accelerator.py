@@ -147,7 +147,7 @@ def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int
     return [record for key in keys if (record := runs.read(key))]
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
     """Check that every kind of run works on several GPUs."""
     specs = [spec for kind in CELLS for spec in runs_of(kind)]

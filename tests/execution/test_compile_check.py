@@ -116,7 +116,7 @@ def test_a_gradient_of_the_wrong_length_is_detected(monkeypatch: pytest.MonkeyPa
     assert not found.agrees("bfloat16")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("damped", [True, False])
 def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.MonkeyPatch) -> None:

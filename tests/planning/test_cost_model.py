@@ -45,7 +45,7 @@ SCALE = Scale(MACHINE)
 IMAGES = 1297  # images of the digits dataset in the splits train and valid
 
 
-@pytest.mark.long
+@pytest.mark.calibrate
 @pytest.mark.parametrize("name", costs().encoders)
 def test_costs_file_matches_the_models(name: str) -> None:
     """Check the parameters, features and multiply-adds in experiments/costs.yaml against the models."""

@@ -27,7 +27,7 @@ from harness.training.state import build_state
 from harness.training.step import Plan, update
 
 BYOL = expand("5b", "imagenet", seeds=1, cell="byol").members[0].subject
-SLOW = pytest.mark.long
+LARGE = pytest.mark.calibrate
 
 
 def declared(encoder: str, width: int, size: int, images: int, **changes: Any) -> Pretrain:
@@ -81,9 +81,9 @@ def counted(spec: Pretrain, recomputes: bool = False) -> float:
     [
         ("resnet18", 1, 96, 64, "float32"),
         ("resnet18", 1, 96, 64, "bfloat16"),
-        pytest.param("resnet50", 1, 224, 64, "bfloat16", marks=SLOW),
+        pytest.param("resnet50", 1, 224, 64, "bfloat16", marks=LARGE),
         *(
-            pytest.param(encoder, width, 224, images, "float32", marks=SLOW)
+            pytest.param(encoder, width, 224, images, "float32", marks=LARGE)
             for encoder, width in (("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1))
             for images in (32, 64)
         ),
@@ -97,7 +97,7 @@ def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, p
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("encoder", "size"), [("resnet18", 96), *(pytest.param(one, 224, marks=SLOW) for one in ("resnet50", "resnet200"))]
+    ("encoder", "size"), [("resnet18", 96), *(pytest.param(one, 224, marks=LARGE) for one in ("resnet50", "resnet200"))]
 )
 def test_memory_of_an_update_with_recomputed_activations(encoder: str, size: int) -> None:
     """Check that the predicted memory of an update that recomputes activations is within 10 % of torch's count."""
@@ -159,7 +159,7 @@ def test_gpus_share_the_images_but_not_the_networks() -> None:
     assert eight < 60e9 < one
 
 
-@pytest.mark.long
+@pytest.mark.calibrate
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
 def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
     """Check that a compiled update keeps as many bytes for its backward pass as experiments/costs.yaml says."""

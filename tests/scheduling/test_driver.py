@@ -158,7 +158,7 @@ def test_runs_that_always_fail(
     assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_trials_start_together_and_reuse_processes(
     tmp_path: Path, runs: Runs, planned: Callable[..., Plan], monkeypatch: pytest.MonkeyPatch

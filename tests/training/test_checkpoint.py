@@ -109,7 +109,7 @@ def test_a_full_disk_is_reported(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["checkpoint-000000001.pt"]
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_no_bit_of_the_list_of_contents_changes_a_checkpoint(tmp_path: Path) -> None:
     """Check every bit of the zip file's central directory, which has no checksum."""
     checkpoints = Checkpoints(tmp_path, lambda _: None)

@@ -40,7 +40,7 @@ def roofline_gigabytes(encoder: str, size: int) -> float:
     return (a_pixel * size**2 * 256 + an_update) / 1e9
 
 
-@pytest.mark.long
+@pytest.mark.calibrate
 @pytest.mark.parametrize("gpus", [1, 8])
 def test_cost_of_a_compiled_update(gpus: int) -> None:
     """Check the kernels, the memory traffic and the collectives of a compiled update against upper limits.
@@ -60,12 +60,12 @@ def test_cost_of_a_compiled_update(gpus: int) -> None:
             assert machine.assumed_fraction == pytest.approx(0.85 * found[name]["of_peak"], abs=1e-3), name
 
 
-@pytest.mark.long
+@pytest.mark.calibrate
 def test_the_benchmark_knows_the_traffic_of_resnet18() -> None:
     assert roofline_gigabytes("resnet18", 96) == pytest.approx(reckoned("--profile", "cifar10")["gigabytes"], rel=0.02)
 
 
-@pytest.mark.long
+@pytest.mark.calibrate
 @pytest.mark.parametrize("gpus", ONCE_EAGER)
 def test_cost_of_an_uncompiled_update(gpus: int) -> None:
     """Check that an uncompiled update costs no more than the first version of the training loop did."""
@@ -88,7 +88,7 @@ def test_overlapping_kernels_count_once() -> None:
     assert 0 < busy < 1.2 * sum(took) / 5
 
 
-@pytest.mark.long
+@pytest.mark.calibrate
 def test_the_benchmark_measures_every_phase(tmp_path: Path) -> None:
     """Check that `make bench-step` works from its options to its JSON file, with a small network on the CPU."""
     small = ["--device", "cpu", "--encoder", "resnet_tiny", "--batch", "8", "--turns", "1", "--seconds", "0.1"]

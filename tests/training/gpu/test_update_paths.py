@@ -279,7 +279,7 @@ def variants(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
     Only the variant `quick` with one group is not slow. CI tests compiled variants only with one group, because each
     compilation takes about 10 s.
     """
-    marks = {(quick, BATCH): (), **{(way, BATCH // 2): pytest.mark.long for way in ways if "compiled" in way}}
+    marks = {(quick, BATCH): (), **{(way, BATCH // 2): pytest.mark.soak for way in ways if "compiled" in way}}
     each = itertools.product(ways, (BATCH, BATCH // 2))
     return pytest.mark.parametrize(
         ("way", "statistics"), [pytest.param(*one, marks=marks.get(one, pytest.mark.slow)) for one in each]
@@ -293,7 +293,7 @@ def test_every_variant_on_one_process(way: str, statistics: int) -> None:
     torch.testing.assert_close(after_all(way, statistics), expected, rtol=TOLERANCE, atol=TOLERANCE)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(1800)
 def test_generated_kernels() -> None:
     """Check the update with the whole compiler that GPUs use, which here generates its kernels in C++."""
@@ -323,7 +323,7 @@ def _work(_rank: int, way: str, shapes: Sequence[tuple[int, int]]) -> list[Tenso
     [
         pytest.param(ENDS[0], SHARED, marks=pytest.mark.slow),
         pytest.param(ENDS[1], SHARED[:1], marks=pytest.mark.slow),
-        pytest.param(ENDS[1], SHARED[1:], marks=pytest.mark.long),  # each shape is compiled for half a minute
+        pytest.param(ENDS[1], SHARED[1:], marks=pytest.mark.soak),  # each shape is compiled for half a minute
     ],
 )
 def test_updates_on_two_processes(way: str, shapes: Sequence[tuple[int, int]]) -> None:
@@ -339,7 +339,7 @@ def _single(_rank: int, way: str, precision: Precision, starts: dict[int, Tensor
 
 @pytest.mark.parametrize("precision", ["float32", "bfloat16"])
 @pytest.mark.parametrize(
-    "way", [pytest.param("apart", marks=pytest.mark.slow), pytest.param("compiled", marks=pytest.mark.long)]
+    "way", [pytest.param("apart", marks=pytest.mark.slow), pytest.param("compiled", marks=pytest.mark.soak)]
 )
 def test_updates_on_two_processes_in_lower_precision(way: str, precision: Precision) -> None:
     """Check lower-precision updates on two processes that compute batch-norm statistics together or separately."""
