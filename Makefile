@@ -11,8 +11,8 @@ PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PE
 HARNESS = .venv/bin/harness
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-rest test-long test-all check bench-loader bench-stores bench-memory bench-report
-.PHONY: bench-linear bench-probe bench-scale bench-tracking chaos docs format lock try-fresh
+.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all soak calibrate check bench-loader bench-stores bench-memory bench-report
+.PHONY: bench-linear bench-probe bench-scale bench-tracking docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 help: ## list these commands
@@ -71,25 +71,23 @@ ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
 	@bash cluster/test_tools.sh
 
 PYTEST = OMP_NUM_THREADS=1 .venv/bin/python -m pytest
-# Pytest uses more workers than there are cores, because some tests wait for servers and clusters. It uses only one more
-# in CI, because the imports of each worker take about 20 s of CPU time; many of the long tests mostly wait.
-QUICK = -n $$(($$(nproc) + 1))
-SHARED = -n $$(($$(nproc) + 2))
-# The files of `make test-rest` start in alphabetical order, which puts the slowest ones (tests/chain) first. A slow file
-# that starts last would run alone.
-REST = (slow or server or browser) and not long
+# Pytest gets a few more workers than there are cores, because some tests wait for servers and clusters. The imports of
+# each worker take about 20 s of CPU time.
+CORES = $$(nproc)
 
 test: .venv/ready ## run the main tests, including a whole table and two workers; takes minutes
-	@$(PYTEST) $(QUICK) --dist worksteal -m "not (slow or server or browser or long)"
+	@$(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not (slow or server or browser or soak or calibrate)"
 
-test-rest: .venv/ready .venv/test_tools ## run the tests that `make test` leaves out: faults, clusters, servers, browsers
-	@$(PYTEST) $(QUICK) --dist loadfile --no-loadscope-reorder -m "$(REST)" \
-	  $$(grep -rlE 'mark\.(slow|server|browser)' tests --include='test_*.py' | sort)
+# The tests of a file stay on one worker, where they share clusters and servers; tests/conftest.py orders the files.
+test-all: .venv/ready .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
+	@$(PYTEST) -n $$(($(CORES) + 2)) --dist loadfile --no-loadscope-reorder -m "not (soak or calibrate)"
 
-test-long: .venv/ready .venv/test_tools ## run the tests that compute for minutes: loss of nodes, cost of large networks
-	@$(PYTEST) $(SHARED) --dist load -m long
+soak: .venv/ready .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
+	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
+	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
 
-test-all: test test-rest test-long ## run all tests
+calibrate: .venv/ready ## compare the stored costs of networks and updates (operations, memory) with new counts
+	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
 
 check: .venv/ready ## check style, types, import contracts, and known vulnerabilities of the locked packages
 	@.venv/bin/ruff check
@@ -132,9 +130,6 @@ bench-scale: .venv/ready ## measure what a sweep adds to the time of 3,000 short
 bench-tracking: .venv/ready ## check that MLflow with PostgreSQL keeps every metric [SECONDS=120] [WRITERS=16]
 	@.venv/bin/python -m bench.tracking $(if $(SECONDS),--seconds $(SECONDS)) \
 	  $(if $(WRITERS),--writers $(WRITERS))
-
-chaos: .venv/ready ## compare a sweep under random faults (SEED=0) with an undisturbed one; takes minutes
-	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
 
 docs: .venv/ready ## update the generated parts of docs/deviations.md and docs/results/
 	@.venv/bin/python -m harness.reporting.deviation_docs

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install the programs that some tests need: a headless Chromium for the HTML page, LaTeX for the tables, and PostgreSQL for
-# MLflow. `make test-rest` and `make test-long` first run this script. Tests are skipped if their program is missing.
+# MLflow. `make test-all` and `make soak` first run this script. Tests are skipped if their program is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

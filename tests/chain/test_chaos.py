@@ -1,4 +1,4 @@
-"""Test a real sweep with one fault of each kind; `make chaos` runs more sweeps with more faults."""
+"""Test a real sweep with one fault of each kind; tests/support/stress/chaos.py draws faults at random."""
 
 from __future__ import annotations
 
