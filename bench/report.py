@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.commands.planning import all_plans
+from harness.commands.planning import plan_all_tables
 from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import declared_cells, expand
 from harness.config.members import Expansion
@@ -107,7 +107,7 @@ def generate(home: Path, number: int, points: int) -> None:
         lines = [json.dumps(_point(step, draw.random())) for step in range(1, points + 1)]
         (folder / "spool.jsonl").write_text("\n".join(lines) + "\n")
     started = time.monotonic()
-    labels = {key: own for plan in all_plans(read_site()) for key, own in plan.labels().items()}
+    labels = {key: own for plan in plan_all_tables(read_site()) for key, own in plan.labels().items()}
     sent = sync(runs, store_at(f"sqlite:///{home / 'mlflow.db'}"), runs.keys(), labels)
     print(f"{len(sent)} runs sent to MLflow in {time.monotonic() - started:.0f} s", flush=True)
 

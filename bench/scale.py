@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
-from harness.commands.run import _sweep
+from harness.commands.run import _execute_missing
 from harness.config.expand import expand
 from harness.core.parallel_map import cores
 from harness.execution.context import RunContext
@@ -123,7 +123,7 @@ def planned(runs: Runs, number: int) -> Plan:
 def swept(site: Site, number: int) -> list[Record]:
     """Execute the first `number` runs, without those already finished; return the new records, the earliest first."""
     plan = planned(site.runs, number)
-    _sweep(plan, site)
+    _execute_missing(plan, site)
     records = [record for run in plan.missing if (record := site.runs.read(run.key))]
     return sorted(records, key=lambda record: record.started_unix_s)
 

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 import pandas as pd
 
-from harness.commands.addresses import addressed_cell, addressed_run, with_seed
-from harness.commands.output import warn
-from harness.commands.rendering import layouts_of
+from harness.commands.addresses import address_with_seed, resolve_cell, resolve_run_key
+from harness.commands.output import print_warning
+from harness.commands.rendering import read_layouts
 from harness.commands.run import run
-from harness.commands.search import begin, find_best
-from harness.commands.selection import expansions_of, parse_request
-from harness.commands.sweep_declaration import composed, declare
+from harness.commands.search import declare_search, run_search
+from harness.commands.selection import expand_tables, parse_table_names
+from harness.commands.sweep_declaration import compose_sweep, save_sweep
 from harness.config.members import Expansion, Member
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
@@ -70,7 +70,7 @@ def sweep(
 
     """
     told = {"recipe": recipe, "grid": grid or {}, **options}
-    declared = declare(*composed(_plain(told), name), profile)
+    declared = save_sweep(*compose_sweep(_to_builtins(told), name), profile)
     if run([declared], profile, None, ()):
         remedy = f"call this function again, or read the others with harness.results({declared!r}, {profile=})"
         raise ConfigError(f"a run of sweep '{declared}' has failed or lacks its data", remedy)
@@ -102,19 +102,19 @@ def search(
     """
     told = ("budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "seeds")
     own: dict[str, Any] = {key: options.pop(key) for key in told if key in options}
-    asked = {"over": _plain(over), "trials": trials, **own}
-    begun = begin({"recipe": recipe, "search": asked, **_plain(options)}, name, profile)
-    if find_best(begun, profile):
+    asked = {"over": _to_builtins(over), "trials": trials, **own}
+    begun = declare_search({"recipe": recipe, "search": asked, **_to_builtins(options)}, name, profile)
+    if run_search(begun, profile):
         raise ConfigError(f"a run of search '{begun}' has failed", "call this function again to continue the search")
     return results(f"{begun}-best", profile=profile)
 
 
-def _plain(value: Any) -> Any:
+def _to_builtins(value: Any) -> Any:
     """Convert arrays, tuples and other collections to lists, and numbers of NumPy to those of Python."""
     if isinstance(value, Mapping):
-        return {key: _plain(one) for key, one in value.items()}
+        return {key: _to_builtins(one) for key, one in value.items()}
     value = value.tolist() if hasattr(value, "tolist") else value
-    return [_plain(one) for one in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
+    return [_to_builtins(one) for one in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
 
 
 def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> pd.DataFrame:
@@ -130,31 +130,31 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
         seeds: the number of seeds, which may exceed the number that a table declares.
 
     """
-    expansions = expansions_of(parse_request(names), profile, seeds)
+    expansions = expand_tables(parse_table_names(names), profile, seeds)
     runs, store = read_site().runs, MemoryStore()
-    sync(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=warn)
+    sync(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=print_warning)
     rows, settings = [], []
     for expansion in expansions:
         members = {(member.cell, member.seed): member for member in expansion.members}
         collected = collect_results(expansion, Live(store, runs))
-        tested = _tested(expansion, collected)
+        tested = _cells_with_test_results(expansion, collected)
         for cell, found in collected.items():
             for one in found:
-                rows.append({"table": expansion.name, "cell": cell, **_result(one, cell in tested)})
-                settings.append(_settings(members[cell, one.seed]))
+                rows.append({"table": expansion.name, "cell": cell, **_result_columns(one, cell in tested)})
+                settings.append(_setting_columns(members[cell, one.seed]))
     return pd.DataFrame(rows).join(pd.DataFrame(settings))
 
 
-def _tested(expansion: Expansion, collected: Mapping[str, list[SeedResult]]) -> set[str]:
+def _cells_with_test_results(expansion: Expansion, collected: Mapping[str, list[SeedResult]]) -> set[str]:
     """Return the cells whose test results the table shows."""
     if not expansion.own:
         return set(collected)
-    (layout,) = layouts_of(parse_request([expansion.table]), [expansion]).values()
+    (layout,) = read_layouts(parse_table_names([expansion.table]), [expansion]).values()
     arranged = build_table(layout, expansion, collected).layout
     return {cell for cell in collected if arranged.shows_result(cell, "")}
 
 
-def _result(one: SeedResult, tested: bool) -> dict[str, Any]:
+def _result_columns(one: SeedResult, tested: bool) -> dict[str, Any]:
     """Return the state, keys and metrics of a seed; a retired run has no metrics."""
     ended = [run for run in (one.subject, one.evaluation) if run is not None and run.state in FINISHED]
     metrics = {name: value for run in ended for name, value in run.results.items()}
@@ -164,7 +164,7 @@ def _result(one: SeedResult, tested: bool) -> dict[str, Any]:
     return {"seed": one.seed, "state": one.state, **keys, **metrics}
 
 
-def _settings(member: Member) -> dict[str, Any]:
+def _setting_columns(member: Member) -> dict[str, Any]:
     """Return all settings except the seed, with tuples in place of lists, which pandas could not group or count."""
     own = {name: value for name, value in member.settings.items() if name != "seed"}
     return {name: tuple(value) if isinstance(value, list) else value for name, value in own.items()}
@@ -182,13 +182,13 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
         profile: the scale of the experiments.
 
     """
-    runs, address = read_site().runs, with_seed(address, seed)
-    keys = [addressed_run(address, profile, runs)]
+    runs, address = read_site().runs, address_with_seed(address, seed)
+    keys = [resolve_run_key(address, profile, runs)]
     if ":" in address:
-        keys.append(addressed_cell(address, profile).members[0].evaluation_key)
+        keys.append(resolve_cell(address, profile).members[0].evaluation_key)
     points = [point for key in dict.fromkeys(keys) for point in MetricLog(runs.folder(key) / "spool.jsonl").read()]
     if not points:
-        raise ConfigError(f"{address} has reported no metrics yet", _remedy(address, profile))
+        raise ConfigError(f"{address} has reported no metrics yet", _missing_run_remedy(address, profile))
     reports = pd.DataFrame({"step": point.step, "time": point.time_unix_ms, **point.metrics} for point in points)
     return reports.assign(time=pd.to_datetime(reports["time"], unit="ms", utc=True))
 
@@ -209,8 +209,8 @@ def load_encoder(
     from harness.evaluation.encoder import Encoder  # noqa: PLC0415  # imports torch
     from harness.execution import encoders  # noqa: PLC0415  # imports torch
 
-    runs, address = read_site().runs, with_seed(address, seed)
-    key = addressed_run(address, profile, runs)
+    runs, address = read_site().runs, address_with_seed(address, seed)
+    key = resolve_run_key(address, profile, runs)
     try:
         key = subject_of(read_spec(runs, key)) or key
         spec, network = read_spec(runs, key, Subject), encoders.load_encoder(runs, key)
@@ -218,14 +218,14 @@ def load_encoder(
         record = runs.read(key)
         if record is not None and record.state == "diverged":
             raise ConfigError(f"{address} has no encoder, because its pretraining diverged") from None
-        raise ConfigError(f"{address} has no encoder yet", _remedy(address, profile)) from None
+        raise ConfigError(f"{address} has no encoder yet", _missing_run_remedy(address, profile)) from None
     size = spec.data.image_size if image_size is None and isinstance(spec, Pretrain) else image_size
     if size is None:
         raise ConfigError(f"{address} was not pretrained here", "give the size of its images, such as image_size=224")
     return Encoder(network, size)
 
 
-def _remedy(address: str, profile: str) -> str:
+def _missing_run_remedy(address: str, profile: str) -> str:
     """Say which command executes the run of a cell, or shows the progress of a run that was named by its key."""
     if ":" not in address:
         return "`harness status` shows its progress"

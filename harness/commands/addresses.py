@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from harness.commands.selection import parse_request
+from harness.commands.selection import parse_table_names
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.config.sweeps import declared_names
@@ -12,7 +12,7 @@ from harness.core.errors import ConfigError
 from harness.tracking.record import Runs
 
 
-def with_seed(address: str, seed: int | None) -> str:
+def address_with_seed(address: str, seed: int | None) -> str:
     """Add a seed to the address of a cell."""
     if seed is None:
         return address
@@ -23,10 +23,10 @@ def with_seed(address: str, seed: int | None) -> str:
     return f"{address}:{seed}"
 
 
-def addressed_cell(address: str, profile: str) -> Expansion:
+def resolve_cell(address: str, profile: str) -> Expansion:
     """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
     table, *rest = address.split(":")
-    tables = parse_request([table]).tables
+    tables = parse_table_names([table]).tables
     if len(rest) not in (1, 2) or len(tables) != 1 or not all(rest):
         raise ConfigError(f"'{address}': name a run by its key, or by table and cell, such as table5b:byol")
     if tables[0] not in declared_names():
@@ -46,14 +46,14 @@ def addressed_cell(address: str, profile: str) -> Expansion:
     return replace(expansion, members=members)
 
 
-def addressed_run(address: str, profile: str, runs: Runs) -> str:
+def resolve_run_key(address: str, profile: str, runs: Runs) -> str:
     """Return the full key of a run, given the beginning of the key or a table cell such as `table5b:byol`.
 
     If the user named a cell, return the key of the encoder that the cell evaluates. If the user named a cell without a
     seed, use the first seed.
     """
     if ":" in address:
-        return addressed_cell(address, profile).members[0].subject_key
+        return resolve_cell(address, profile).members[0].subject_key
     fitting = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
     if address in fitting:
         return address

@@ -11,9 +11,9 @@ from harness.commands.arguments import (
     add_profile,
     add_table_names,
 )
-from harness.commands.output import count, grid, print_grid, say
-from harness.commands.rendering import build_tables, layouts_of
-from harness.commands.selection import expansions_of, parse_request
+from harness.commands.output import pluralize, print_line, print_table, text_table
+from harness.commands.rendering import build_tables, read_layouts
+from harness.commands.selection import expand_tables, parse_table_names
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_for_user
 from harness.core.limited_process import room_for, run_limited
@@ -21,7 +21,7 @@ from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.specs.metrics import METRICS, Metric
 from harness.tracking.results import ResultsFile
 
-TEXTS, NUMBERS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]
+TEXT_COLUMNS, NUMBER_COLUMNS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -40,38 +40,38 @@ def compare(first: Path, second: Path, names: Sequence[str], profile: str, out: 
 
 
 def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
-    before, after = (_numbers(ResultsFile(file), names, profile) for file in (first, second))
+    before, after = (_seed_results(ResultsFile(file), names, profile) for file in (first, second))
     common = [name for name in before if name in after]
     if not common:
         raise ConfigError(f"{first} and {second} have no results in common for these tables at profile {profile}")
-    made, rows = grid(TEXTS, NUMBERS), []
+    made, rows = text_table(TEXT_COLUMNS, NUMBER_COLUMNS), []
     for table, cell, metric in common:
         values = [list(numbers[table, cell, metric].values()) for numbers in (before, after)]
-        rows.append([f"{table}:{cell}", metric, *_row(METRICS[metric], *values)])
+        rows.append([f"{table}:{cell}", metric, *_comparison_row(METRICS[metric], *values)])
         made.add_row(*rows[-1])
-    say(f"first: {first}, second: {second}, difference: second - first")
-    print_grid(made)
+    print_line(f"first: {first}, second: {second}, difference: second - first")
+    print_table(made)
     if left := len(before.keys() ^ after.keys()):
-        say(f"{count(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
+        print_line(f"{pluralize(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
     if out is not None:
         title = f"first: {first.name}, second: {second.name}, difference: second - first, profile: {profile}"
         write_for_user(out, _markdown(title, rows).encode(), "name another file with --out")
-        say(f"written: {out}")
+        print_line(f"written: {out}")
     return 0
 
 
 def _markdown(title: str, rows: Sequence[Sequence[str]]) -> str:
-    rule = ["---"] * len(TEXTS) + ["---:"] * len(NUMBERS)
-    return f"{title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in (TEXTS + NUMBERS, rule, *rows))
+    rule = ["---"] * len(TEXT_COLUMNS) + ["---:"] * len(NUMBER_COLUMNS)
+    return f"{title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in (TEXT_COLUMNS + NUMBER_COLUMNS, rule, *rows))
 
 
-def _numbers(
+def _seed_results(
     results: ResultsFile, names: Sequence[str], profile: str
 ) -> dict[tuple[str, str, str], Mapping[int, float]]:
     """Return the results for each seed, by table, cell and metric, in the order of the tables."""
-    request = parse_request(names)
-    expansions = expansions_of(request, profile, None)
-    tables = build_tables(layouts_of(request, expansions), expansions, profile, results, PreparedDatasets())
+    request = parse_table_names(names)
+    expansions = expand_tables(request, profile, None)
+    tables = build_tables(read_layouts(request, expansions), expansions, profile, results, PreparedDatasets())
     return {
         (table.layout.name, cell, metric): number.values
         for table in tables.values()
@@ -80,7 +80,7 @@ def _numbers(
     }
 
 
-def _row(metric: Metric, first: Collection[float], second: Collection[float]) -> list[str]:
+def _comparison_row(metric: Metric, first: Collection[float], second: Collection[float]) -> list[str]:
     """Return the means, their difference with its interval, and the numbers of seeds, as text."""
     from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
 

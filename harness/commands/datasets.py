@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
-from harness.commands.output import say, warn
+from harness.commands.output import print_line, print_warning
 from harness.config.profile import read_profile
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -17,18 +17,18 @@ if TYPE_CHECKING:
     pass
 
 
-def counted_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
+def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
     ending = STAND_IN if read_profile(profile)[0].stand_ins else ""
     return {name: name + ending for name in COUNTED_DATASETS} if IMAGE_COUNT_TABLE in tables else {}
 
 
-def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> PreparedDatasets:
+def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> PreparedDatasets:
     """Return the number of images in each dataset of Table 10, and the commands that prepare the missing datasets.
 
     `plan` contains the runs of the tables; it is None if the results come from an exported file or an MLflow server.
     """
-    counted = counted_datasets(tables, profile)
+    counted = table10_datasets(tables, profile)
     missing = plan.missing if plan else ()
     if not (counted or missing):
         return PreparedDatasets()
@@ -51,7 +51,7 @@ def prepared_here(tables: Iterable[str], profile: str, site: Site, plan: Plan | 
     return PreparedDatasets(counts, any(name.endswith(STAND_IN) for name in counted.values()), commands)
 
 
-def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
+def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
 
     Generated datasets are written when they are first needed. Raises ConfigError if a pretraining needs a missing
@@ -66,9 +66,9 @@ def ready_data(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
     absent = inventory.absent(wanted, site.data)
     twins = {name for name in counted if generated(name)}
-    prepare_command.ready(twins | wanted - (absent.keys() - pretrained), site.data, say)
+    prepare_command.ready(twins | wanted - (absent.keys() - pretrained), site.data, print_line)
     for why in absent.values():
-        warn(f"{why}; runs that need it are left out")
+        print_warning(f"{why}; runs that need it are left out")
     rest = plan.without(absent)
     inventory.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
     return rest

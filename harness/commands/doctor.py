@@ -16,18 +16,18 @@ from harness.commands.arguments import (
     add_json,
     add_selection,
 )
-from harness.commands.datasets import counted_datasets
+from harness.commands.datasets import table10_datasets
 from harness.commands.output import print_json
-from harness.commands.planning import plan_of
-from harness.commands.selection import chosen_cells, expansions_of, parse_request
+from harness.commands.planning import plan_runs
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.profile import read_profile
 from harness.core.errors import CheckResult, fail, masked, one_line
-from harness.doctor.all_checks import examination
-from harness.doctor.runner import SECONDS, Check, examine, run_in_thread
+from harness.doctor.all_checks import list_checks
+from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY
 from harness.planning.site import read_site
 
-COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
+STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"
 
 
@@ -39,41 +39,43 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def doctor(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], json: bool) -> int:
     """Print one line for each check; return 1 if a check fails, else 0."""
-    looking = (_fit_to_be_said(found) for found in _findings(names, profile, seeds, cell))
+    looking = (_redact(found) for found in _run_all_checks(names, profile, seeds, cell))
     if json:
         findings = list(looking)
         print_json([asdict(found) for found in findings])
     else:
-        findings = list(_printed(looking))
+        findings = list(_print_results(looking))
     return 1 if any(found.state == "fail" for found in findings) else 0
 
 
-def _findings(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str]) -> Iterator[CheckResult]:
-    request = parse_request(names)
-    expansions = chosen_cells(expansions_of(request, profile, seeds), cell)
+def _run_all_checks(
+    names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str]
+) -> Iterator[CheckResult]:
+    request = parse_table_names(names)
+    expansions = filter_cells(expand_tables(request, profile, seeds), cell)
     machine = read_profile(profile)[0].machine
-    counted = counted_datasets(request.tables, profile).values()
+    counted = table10_datasets(request.tables, profile).values()
     try:
-        site = run_in_thread(read_site).result(SECONDS)
+        site = run_in_thread(read_site).result(CHECK_TIMEOUT_S)
     except TimeoutError:  # resolving a path accesses its disk or network storage, which may not answer
-        yield fail("site", f"HARNESS_HOME or HARNESS_DATA did not answer within {SECONDS:g} s", STORAGE_REMEDY)
+        yield fail("site", f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s", STORAGE_REMEDY)
         return
-    plan = run_in_thread(lambda: plan_of(expansions, profile, site, measured=False))
-    tracking = Check("mlflow", partial(_tracking, site.tracking_uri), TRACKING_REMEDY)
-    yield from examine([*examination(plan, machine, counted, site), tracking])
+    plan = run_in_thread(lambda: plan_runs(expansions, profile, site, measured=False))
+    tracking = Check("mlflow", partial(_check_mlflow, site.tracking_uri), TRACKING_REMEDY)
+    yield from run_checks([*list_checks(plan, machine, counted, site), tracking])
 
 
-def _tracking(uri: str) -> CheckResult:
+def _check_mlflow(uri: str) -> CheckResult:
     from harness.tracking.health import health  # noqa: PLC0415  # importing MLflow takes seconds
 
     return health(uri)
 
 
-def _fit_to_be_said(found: CheckResult) -> CheckResult:
+def _redact(found: CheckResult) -> CheckResult:
     return replace(found, found=one_line(masked(found.found)), remedy=one_line(masked(found.remedy)))
 
 
-def _printed(findings: Iterable[CheckResult]) -> Iterator[CheckResult]:
+def _print_results(findings: Iterable[CheckResult]) -> Iterator[CheckResult]:
     """Print and yield each result as soon as it is known; nodes with the same good result share one line."""
     console, states = Console(), Counter[str]()
     for (name, state, _), alike in groupby(findings, lambda one: (one.name, one.state, one.state == "ok" or one)):
@@ -82,9 +84,9 @@ def _printed(findings: Iterable[CheckResult]) -> Iterator[CheckResult]:
         first = group[0]
         where = f" on {first.node}" if first.node else ""
         more = f" and {len(group) - 1} more" if len(group) > 1 else ""
-        line = Text(f"{state:5}", style=COLOURS[state])
+        line = Text(f"{state:5}", style=STATE_COLOURS[state])
         line.append(f"{name}{where}{more}: {first.found}", style="default")
         line.append(f"; {first.remedy}" if first.remedy else "", style="default")
         console.print(line, soft_wrap=True)
         yield from group
-    console.print(", ".join(f"{states[state]} {state}" for state in COLOURS))
+    console.print(", ".join(f"{states[state]} {state}" for state in STATE_COLOURS))

@@ -13,8 +13,8 @@ from harness.commands.arguments import (
     positive_int,
 )
 from harness.commands.import_ import import_encoder
-from harness.commands.sweep import execute, run_sweep
-from harness.commands.sweep_declaration import composed, declare
+from harness.commands.sweep import plan_or_run, run_sweep
+from harness.commands.sweep_declaration import compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_sweep_options
 from harness.config.declarations import names_of
 
@@ -37,11 +37,11 @@ def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
     options = SweepOptions(what=None, test="all", **arguments)
     # without values of the user, the evaluation is the paper's, and the table says what the profile has changed
     options = replace(options, paper_scale=not (options.grid or options.set or options.data))
-    told = {**options.declaration(), "encoders": [*dict.fromkeys(map(_imported, encoders))]}
-    return execute(declare(*composed(told, options.name), options.profile), options, run_sweep)
+    told = {**options.declaration(), "encoders": [*dict.fromkeys(map(_import_if_file, encoders))]}
+    return plan_or_run(save_sweep(*compose_sweep(told, options.name), options.profile), options, run_sweep)
 
 
-def _imported(encoder: str) -> str:
+def _import_if_file(encoder: str) -> str:
     """Return the name of an encoder, after importing it if it is given as a file."""
     file = Path(encoder)
     if encoder in names_of("imported") or not file.is_file():

@@ -5,11 +5,11 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.commands.addresses import addressed_run, with_seed
+from harness.commands.addresses import address_with_seed, resolve_run_key
 from harness.commands.arguments import (
     add_run_address,
 )
-from harness.commands.output import say
+from harness.commands.output import print_line
 from harness.planning.site import read_site
 
 
@@ -38,5 +38,5 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     from harness.interop import exporting  # noqa: PLC0415  # imports torch
 
     site = read_site()
-    key = addressed_run(with_seed(address, seed), profile, site.runs)
-    return exporting.export_encoder(key, form, out, site.runs, say)
+    key = resolve_run_key(address_with_seed(address, seed), profile, site.runs)
+    return exporting.export_encoder(key, form, out, site.runs, print_line)

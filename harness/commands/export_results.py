@@ -5,8 +5,8 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.commands.output import say
-from harness.commands.planning import all_plans
+from harness.commands.output import print_line
+from harness.commands.planning import plan_all_tables
 from harness.commands.results import open_store, sync_to_mlflow
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
@@ -22,7 +22,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def export_results(file: Path) -> int:
     """Write everything that reports need, for every run of every table, to one file."""
     site = read_site()
-    store, plans = open_store(site), all_plans(site)
+    store, plans = open_store(site), plan_all_tables(site)
     _, known = sync_to_mlflow(store, site, plans)
     keys = set().union(*(plan.keys() for plan in plans))
     try:
@@ -30,5 +30,5 @@ def export_results(file: Path) -> int:
     except OSError as error:
         raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
     size = file.stat().st_size / 1e6
-    say(f"{written} runs in {file}, {size:.1f} MB; `harness report --from {file}` rebuilds the tables")
+    print_line(f"{written} runs in {file}, {size:.1f} MB; `harness report --from {file}` rebuilds the tables")
     return 0

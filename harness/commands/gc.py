@@ -6,8 +6,8 @@ import sys
 from argparse import ArgumentParser
 from collections.abc import Sequence
 
-from harness.commands.output import say
-from harness.commands.planning import all_plans
+from harness.commands.output import print_line
+from harness.commands.planning import plan_all_tables
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.tracking import garbage_collection
@@ -30,7 +30,7 @@ def gc(runs: bool, yes: bool) -> int:
     retired.
     """
     site = read_site()
-    plans = all_plans(site)
+    plans = plan_all_tables(site)
     named = set().union(*(plan.keys() for plan in plans))
     awaited = {key for plan in plans for run in plan.missing for key in run.spec.needs}
 
@@ -40,21 +40,21 @@ def gc(runs: bool, yes: bool) -> int:
 
     listed = found()
     for one in listed:
-        say(f"{one.bytes / 1e6:9.1f} MB  {one.path}  ({one.why})")
+        print_line(f"{one.bytes / 1e6:9.1f} MB  {one.path}  ({one.why})")
     if not runs and (others := list(garbage_collection.unnamed(site.runs, site.ray, named))):
         said = f"runs that no table of this checkout names are kept ({len(others)}, {_megabytes(others)})"
-        say(f"{said}; `harness gc --runs` lists them too")
+        print_line(f"{said}; `harness gc --runs` lists them too")
     if not listed:
-        say("nothing to delete")
+        print_line("nothing to delete")
         return 0
-    if not (yes or _agreed(f"Delete everything listed, {_megabytes(listed)}? [y/N] ")):
-        say(f"nothing was deleted; `harness gc {'--runs ' if runs else ''}--yes` deletes without asking")
+    if not (yes or _confirm(f"Delete everything listed, {_megabytes(listed)}? [y/N] ")):
+        print_line(f"nothing was deleted; `harness gc {'--runs ' if runs else ''}--yes` deletes without asking")
         return 0
     agreed = {one.path for one in listed}
     # search again before deleting, since a sweep may have started while the user was answering
     going = [one for one in found() if one.path in agreed]
-    stayed = {one: error for one in going if (error := _removal_error(one))}
-    say(f"deleted {_megabytes([one for one in going if one not in stayed])}")
+    stayed = {one: error for one in going if (error := _try_to_remove(one))}
+    print_line(f"deleted {_megabytes([one for one in going if one not in stayed])}")
     if stayed:
         first, why = next(iter(stayed.items()))
         problem = f"{len(stayed)} of {len(going)} could not be deleted, such as {first.path} ({why})"
@@ -62,7 +62,7 @@ def gc(runs: bool, yes: bool) -> int:
     return 0
 
 
-def _removal_error(one: garbage_collection.Rubbish) -> str | None:
+def _try_to_remove(one: garbage_collection.Rubbish) -> str | None:
     """Delete a file or folder; return the reason if that fails, and None otherwise."""
     try:
         one.remove()
@@ -75,7 +75,7 @@ def _megabytes(listed: Sequence[garbage_collection.Rubbish]) -> str:
     return f"{sum(one.bytes for one in listed) / 1e6:.1f} MB"
 
 
-def _agreed(question: str) -> bool:
+def _confirm(question: str) -> bool:
     """Ask the user for confirmation; return False if there is no terminal on which to answer."""
     if not sys.stdin.isatty():
         return False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.commands.output import say
+from harness.commands.output import print_line
 from harness.core.limited_process import room_for, run_limited
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
@@ -27,4 +27,4 @@ def import_encoder(file: Path, name: str) -> int:
 def _import_encoder(file: Path, name: str) -> int:
     from harness.interop import importing  # noqa: PLC0415  # imports torch
 
-    return importing.import_encoder(file, name, read_site().runs, current_commit(), say)
+    return importing.import_encoder(file, name, read_site().runs, current_commit(), print_line)

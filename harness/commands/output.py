@@ -12,11 +12,11 @@ from rich.table import Table as Grid
 from harness.core.errors import one_line
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     print(one_line(line), flush=True)
 
 
-def warn(line: str) -> None:
+def print_warning(line: str) -> None:
     print(f"harness: {one_line(line)}", file=sys.stderr, flush=True)
 
 
@@ -25,7 +25,7 @@ def print_json(value: object) -> int:
     return 0
 
 
-def grid(texts: Sequence[str], numbers: Sequence[str]) -> Grid:
+def text_table(texts: Sequence[str], numbers: Sequence[str]) -> Grid:
     """Return a table without rows, whose text columns are aligned left and whose number columns are aligned right."""
     made = Grid(box=None, pad_edge=False)
     for name in texts:
@@ -35,10 +35,10 @@ def grid(texts: Sequence[str], numbers: Sequence[str]) -> Grid:
     return made
 
 
-def print_grid(made: Grid) -> None:
+def print_table(made: Grid) -> None:
     Console(width=None if sys.stdout.isatty() else 160).print(made)
 
 
-def count(number: int, noun: str) -> str:
+def pluralize(number: int, noun: str) -> str:
     """Return a number with its noun in singular or plural, as in `1 run` or `2 runs`."""
     return f"{number} {noun}{'s' * (number != 1)}"

@@ -9,9 +9,9 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
-from harness.commands.output import count, grid, print_grid, print_json, say
-from harness.commands.planning import name_changed, plan_of
-from harness.commands.selection import chosen_cells, expansions_of, parse_request
+from harness.commands.output import pluralize, print_json, print_line, print_table, text_table
+from harness.commands.planning import plan_runs, warn_of_changed_code
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
 from harness.planning.budget import Completion, Purchase, buy, completions
@@ -47,7 +47,7 @@ class PlanOptions:
 
         Raises ConfigError if no runs are declared for the requested tables.
         """
-        found = chosen_cells(expansions_of(parse_request(self.names), self.profile, self.seeds), self.cell)
+        found = filter_cells(expand_tables(parse_table_names(self.names), self.profile, self.seeds), self.cell)
         if not found:
             raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")
         return found
@@ -67,7 +67,7 @@ class PlanOptions:
 
 
 @dataclass(frozen=True)
-class _Answer:
+class _Estimate:
     """The data that `harness plan` prints.
 
     `todo` contains the missing runs in execution order; with a budget, only the runs that the budget pays for.
@@ -103,23 +103,23 @@ def plan(**arguments: Any) -> int:
     options = PlanOptions(**arguments)
     if options.gpus is None and options.gpus_per_run is not None:
         raise ConfigError("--gpus-per-run has no effect without --gpus; give both")
-    answer = _answer(options)
+    answer = _estimate(options)
     if options.json:
-        return print_json(_data(answer))
-    _print(answer, every_run=options.runs or len(answer.expansions) == 1)
+        return print_json(_estimate_json(answer))
+    _print_estimate(answer, every_run=options.runs or len(answer.expansions) == 1)
     return 0
 
 
-def price(options: PlanOptions) -> None:
+def print_cost_summary(options: PlanOptions) -> None:
     """Print the cost of all missing runs, without the lists of runs and tables."""
-    _print_cost(_answer(options))
+    _print_cost(_estimate(options))
 
 
-def _answer(options: PlanOptions) -> _Answer:
+def _estimate(options: PlanOptions) -> _Estimate:
     expansions = options.expansions()
     site = read_site()
-    made = plan_of(expansions, options.profile, site, options.gpu)
-    name_changed(made)
+    made = plan_runs(expansions, options.profile, site, options.gpu)
+    warn_of_changed_code(made)
     names = [expansion.table for expansion in expansions]
     purchase = None if options.budget_gpu_hours is None else buy(made, names, options.budget_gpu_hours)
     bought = {run.key for run in (made.missing if purchase is None else purchase.runs)}
@@ -127,68 +127,76 @@ def _answer(options: PlanOptions) -> _Answer:
     if not made.scale.machine.bfloat16:
         check_precision(todo)
     cluster = options.cluster(made, todo, site)
-    return _Answer(made, expansions, completions(made, names), purchase, cluster, todo)
+    return _Estimate(made, expansions, completions(made, names), purchase, cluster, todo)
 
 
-def _print(answer: _Answer, every_run: bool) -> None:
+def _print_estimate(answer: _Estimate, every_run: bool) -> None:
     made = answer.plan
     # the effect of the budget is what the user asked about, so print it before the long lists
     if answer.purchase is not None:
-        _print_purchase(answer.purchase, made.scale.machine.device)
+        _print_budget(answer.purchase, made.scale.machine.device)
     if every_run:
         _print_runs(made)
     if len(answer.expansions) > 1:
         _print_tables(answer)
-    _print_photographs(made)
+    _print_dataset_sizes(made)
     _print_cost(answer)
 
 
-def _print_cost(answer: _Answer) -> None:
+def _print_cost(answer: _Estimate) -> None:
     for line in _speed_lines(answer.plan):
-        say(line)
+        print_line(line)
     if answer.cluster is not None:
-        _print_shares(answer, answer.cluster)
-        say(_wall_line(answer, answer.cluster))
-    say(_disk_line(answer))
-    say(_declared_line(answer.expansions))
-    say(_totals_line(answer.plan))
+        _print_gpus_per_run(answer, answer.cluster)
+        print_line(_wall_line(answer, answer.cluster))
+    print_line(_disk_line(answer))
+    print_line(_declared_line(answer.expansions))
+    print_line(_totals_line(answer.plan))
 
 
 def _print_runs(made: Plan) -> None:
     machine = made.scale.machine
     needed = ["fits on"] if machine.memory_gb else []
-    shown = grid(["run", "key", "state"], ["PFLOP", f"{machine.device} hours", "disk MB", *needed])
+    shown = text_table(["run", "key", "state"], ["PFLOP", f"{machine.device} hours", "disk MB", *needed])
     for one in made.runs:
-        numbers = [f"{one.cost.flops / 1e15:.3g}", _number(one.cost.device_hours), f"{one.cost.disk_bytes / 1e6:.0f}"]
+        numbers = [
+            f"{one.cost.flops / 1e15:.3g}",
+            _format_hours(one.cost.device_hours),
+            f"{one.cost.disk_bytes / 1e6:.0f}",
+        ]
         if machine.memory_gb:
             gpus, gigabytes = fewest_gpus(made, one, machine.memory_gb)
             numbers.append(f"{gpus} x {gigabytes:.0f} GB")
         shown.add_row(title(one), one.key, one.status, *numbers)
-    print_grid(shown)
+    print_table(shown)
 
 
-def _print_tables(answer: _Answer) -> None:
+def _print_tables(answer: _Estimate) -> None:
     device = answer.plan.scale.machine.device
     numbers = ["cells", "runs", "done", "to run", f"{device} hours", "not in tables above", "GB kept"]
-    shown = grid(["table"], numbers)
+    shown = text_table(["table"], numbers)
     for expansion, one in zip(answer.expansions, answer.tables, strict=True):
-        counts = (len(expansion.cells), len(one.runs), _done(one.runs), len(one.missing))
-        costs = (_number(hours(one.missing)), _number(hours(one.beyond)), f"{kept_bytes(one.missing) / 1e9:.2f}")
+        counts = (len(expansion.cells), len(one.runs), _count_finished(one.runs), len(one.missing))
+        costs = (
+            _format_hours(hours(one.missing)),
+            _format_hours(hours(one.beyond)),
+            f"{kept_bytes(one.missing) / 1e9:.2f}",
+        )
         shown.add_row(one.table, *map(str, counts), *costs)
-    print_grid(shown)
+    print_table(shown)
 
 
-def _print_photographs(made: Plan) -> None:
+def _print_dataset_sizes(made: Plan) -> None:
     """Print the disk space and CPU cores that ImageNet needs at each stored image size, if the plan is for GPUs."""
     forms = made.stored() if made.scale.machine.memory_gb else []
     if forms:
-        shown = grid(["images to read"], ["GB", f"cores per {made.scale.machine.device}"])
+        shown = text_table(["images to read"], ["GB", f"cores per {made.scale.machine.device}"])
         for one in forms:
             shown.add_row(one.dataset, f"{one.disk_bytes / 1e9:.0f}", f"{one.cores_a_gpu:.1f}")
-        print_grid(shown)
+        print_table(shown)
 
 
-def _print_shares(answer: _Answer, cluster: Cluster) -> None:
+def _print_gpus_per_run(answer: _Estimate, cluster: Cluster) -> None:
     """Print how many GPUs the runs of each kind get, and why; print nothing if the plan is for a CPU."""
     memory_gb = answer.plan.scale.machine.memory_gb
     if memory_gb is None:
@@ -196,19 +204,19 @@ def _print_shares(answer: _Answer, cluster: Cluster) -> None:
     alike = Counter(
         (run.kind, cluster.devices_of(run), fewest_gpus(answer.plan, run, memory_gb)[0]) for run in answer.todo
     )
-    shown = grid(["runs"], ["fewest GPUs", "GPUs each", "reason"])
+    shown = text_table(["runs"], ["fewest GPUs", "GPUs each", "reason"])
     for (kind, given, fewest), runs in alike.items():
         chosen = "shorter sweep" if given > fewest else "memory" if given > 1 else "one is enough"
         why = "requested" if cluster.gpus_per_run > 1 else chosen
         shown.add_row(f"{runs} {kind}", str(fewest), str(given), why)
-    print_grid(shown)
+    print_table(shown)
 
 
-def _done(runs: Sequence[Planned]) -> int:
+def _count_finished(runs: Sequence[Planned]) -> int:
     return sum(run.finished for run in runs)
 
 
-def _speeds(made: Plan) -> dict[Form, Speed]:
+def _expected_speeds(made: Plan) -> dict[Form, Speed]:
     """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
     return {form: made.scale.speed(form) for form in sorted({run.cost.form for run in made.missing})}
 
@@ -216,10 +224,10 @@ def _speeds(made: Plan) -> dict[Form, Speed]:
 def _speed_lines(made: Plan) -> list[str]:
     machine = made.scale.machine
     memory = f" ({machine.memory_gb:g} GB)" if machine.memory_gb else ""
-    found = _speeds(made)
+    found = _expected_speeds(made)
     told = [
         f"{machine.device}{memory}, {form.kind} of {form.encoder} at {form.image_size} px: "
-        f"{speed.tflops:.3g} TFLOP/s, measured on {count(speed.runs, 'run')}"
+        f"{speed.tflops:.3g} TFLOP/s, measured on {pluralize(speed.runs, 'run')}"
         for form, speed in found.items()
         if speed.runs
     ]
@@ -231,95 +239,99 @@ def _speed_lines(made: Plan) -> list[str]:
         )
     if saved := [run.cost.saved_hours for run in made.missing if run.cost.saved_hours]:
         told.append(
-            f"sharing GPUs saves {_number(sum(saved))} {machine.device} hours in {count(len(saved), 'small run')}, "
+            f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours in {pluralize(len(saved), 'small run')}, "
             f"assuming that an update takes at least {1000 * LAUNCHING_S:g} ms"
         )
     return told
 
 
-def _print_purchase(purchase: Purchase, device: str) -> None:
+def _print_budget(purchase: Purchase, device: str) -> None:
     many = len(purchase.bought)
-    say(f"{purchase.budget:g} {device} hours complete {count(many, 'table')}{', cheapest first:' * (many > 0)}")
+    print_line(
+        f"{purchase.budget:g} {device} hours complete {pluralize(many, 'table')}{', cheapest first:' * (many > 0)}"
+    )
     if many:
-        shown = grid(["table"], ["to run", f"{device} hours", "total so far"])
+        shown = text_table(["table"], ["to run", f"{device} hours", "total so far"])
         so_far: list[Planned] = []
         for one in purchase.bought:
             so_far += one.beyond
-            shown.add_row(one.table, str(len(one.beyond)), _number(hours(one.beyond)), _number(hours(so_far)))
-        print_grid(shown)
-    say(f"{_number(hours(purchase.runs))} {device} hours used, {_number(purchase.over)} left")
+            shown.add_row(
+                one.table, str(len(one.beyond)), _format_hours(hours(one.beyond)), _format_hours(hours(so_far))
+            )
+        print_table(shown)
+    print_line(f"{_format_hours(hours(purchase.runs))} {device} hours used, {_format_hours(purchase.over)} left")
     if purchase.left:
-        say("tables beyond the budget, with the additional hours that each needs:")
-        shown = grid(["table"], ["to run", f"{device} hours", "hours short"])
+        print_line("tables beyond the budget, with the additional hours that each needs:")
+        shown = text_table(["table"], ["to run", f"{device} hours", "hours short"])
         for one in purchase.left:
             more = hours(one.beyond)
-            shown.add_row(one.table, str(len(one.beyond)), _number(more), _number(more - purchase.over))
-        print_grid(shown)
+            shown.add_row(one.table, str(len(one.beyond)), _format_hours(more), _format_hours(more - purchase.over))
+        print_table(shown)
 
 
-def _wall_line(answer: _Answer, cluster: Cluster) -> str:
+def _wall_line(answer: _Estimate, cluster: Cluster) -> str:
     todo, wall = answer.todo, wall_hours(answer.todo, cluster)
     each = sorted({cluster.devices_of(run) for run in todo}) or [cluster.gpus_per_run]
     a_run = f"{each[0]} to {each[-1]}" if len(each) > 1 else str(each[0])
     saving = f"; {len(cluster.recomputing)} recompute activations to fit into memory" if cluster.recomputing else ""
     return (
-        f"{cluster.gpus} x {answer.plan.scale.machine.device}, {a_run} per run: {_number(wall)} hours for "
-        f"{count(len(todo), 'run')}; device utilisation {_busy(todo, wall, cluster):.0%}{saving}"
+        f"{cluster.gpus} x {answer.plan.scale.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
+        f"{pluralize(len(todo), 'run')}; device utilisation {_utilisation(todo, wall, cluster):.0%}{saving}"
     )
 
 
-def _disk_line(answer: _Answer) -> str:
+def _disk_line(answer: _Estimate) -> str:
     """Describe the disk space of the runs in `todo`; without `--gpus`, assume that one run is executed at a time."""
     cluster = answer.cluster
     where = f"on {cluster.gpus} x {answer.plan.scale.machine.device}" if cluster else "with one run at a time"
     kept, peak = kept_bytes(answer.todo) / 1e9, peak_bytes(answer.todo, cluster or ONE_AT_A_TIME) / 1e9
-    return f"disk for {count(len(answer.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
+    return f"disk for {pluralize(len(answer.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
 
 
-def _busy(todo: Sequence[Planned], wall: float, cluster: Cluster) -> float:
+def _utilisation(todo: Sequence[Planned], wall: float, cluster: Cluster) -> float:
     return hours(todo) / (wall * cluster.gpus) if wall else 0.0
 
 
 def _declared_line(expansions: Sequence[Expansion]) -> str:
     cells = sum(len(expansion.cells) for expansion in expansions)
     most = max(len(expansion.seeds) for expansion in expansions)
-    return f"{count(len(expansions), 'table')}, {count(cells, 'cell')}, {count(most, 'seed')}"
+    return f"{pluralize(len(expansions), 'table')}, {pluralize(cells, 'cell')}, {pluralize(most, 'seed')}"
 
 
 def _totals_line(made: Plan) -> str:
-    pretrainings, evaluations = _kinds(made)
+    pretrainings, evaluations = _count_kinds(made)
     return (
-        f"{count(pretrainings, 'pretraining')} and {count(evaluations, 'evaluation')} "
+        f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
         f"({made.shared} saved by sharing); "
-        f"{_done(made.runs)} finished, {len(made.missing)} to run: {_number(hours(made.missing))} "
-        f"{made.scale.machine.device} hours{_basis(made)}"
+        f"{_count_finished(made.runs)} finished, {len(made.missing)} to run: {_format_hours(hours(made.missing))} "
+        f"{made.scale.machine.device} hours{_speed_basis(made)}"
     )
 
 
-def _kinds(made: Plan) -> tuple[int, int]:
+def _count_kinds(made: Plan) -> tuple[int, int]:
     """Return the number of pretrainings and the number of evaluations in a plan."""
     evaluations = sum(not run.spec.pretrains for run in made.runs)
     return len(made.runs) - evaluations, evaluations
 
 
-def _basis(made: Plan) -> str:
+def _speed_basis(made: Plan) -> str:
     """Return a note that says whether the estimated hours are based on measured or on assumed speeds."""
-    found = _speeds(made).values()
+    found = _expected_speeds(made).values()
     measured, assumed = sum(speed.runs for speed in found), any(not speed.runs for speed in found)
     if not measured:
         return " (assumed speed)" if assumed else ""
-    return f" (measured on {count(measured, 'run')}{', partly assumed' if assumed else ''})"
+    return f" (measured on {pluralize(measured, 'run')}{', partly assumed' if assumed else ''})"
 
 
-def _number(value: float) -> str:
+def _format_hours(value: float) -> str:
     """Format a number of hours with two decimals, or with two significant digits if it is below 1."""
     return f"{value:.2f}" if abs(value) >= 1 or value == 0 else f"{value:#.2g}"
 
 
-def _data(answer: _Answer) -> dict[str, Any]:
+def _estimate_json(answer: _Estimate) -> dict[str, Any]:
     """Return the data that `--json` prints; docs/planning.md describes every name in it."""
     made, machine = answer.plan, answer.plan.scale.machine
-    pretrainings, evaluations = _kinds(made)
+    pretrainings, evaluations = _count_kinds(made)
     return {
         "profile": made.profile,
         "machine": {
@@ -330,34 +342,34 @@ def _data(answer: _Answer) -> dict[str, Any]:
         },
         "speeds": [
             {**form._asdict(), "tflops": speed.tflops, "measured_runs": speed.runs}
-            for form, speed in _speeds(made).items()
+            for form, speed in _expected_speeds(made).items()
         ],
         "pretrainings": pretrainings,
         "evaluations": evaluations,
         "shared": made.shared,
-        "done": _done(made.runs),
+        "done": _count_finished(made.runs),
         "to_run": len(made.missing),
         "gpu_hours": hours(made.missing),
         "disk": {
             "kept_bytes": kept_bytes(answer.todo),
             "peak_bytes": peak_bytes(answer.todo, answer.cluster or ONE_AT_A_TIME),
         },
-        "tables": [_table_data(one) for one in zip(answer.expansions, answer.tables, strict=True)],
-        "budget": None if answer.purchase is None else _purchase_data(answer.purchase),
-        "cluster": None if answer.cluster is None else _cluster_data(answer.todo, answer.cluster),
+        "tables": [_table_json(one) for one in zip(answer.expansions, answer.tables, strict=True)],
+        "budget": None if answer.purchase is None else _budget_json(answer.purchase),
+        "cluster": None if answer.cluster is None else _cluster_json(answer.todo, answer.cluster),
         "photographs": [asdict(one) for one in made.stored()],
-        "runs": [_run_data(run, made) for run in made.runs],
+        "runs": [_run_json(run, made) for run in made.runs],
     }
 
 
-def _table_data(declared: tuple[Expansion, Completion]) -> dict[str, Any]:
+def _table_json(declared: tuple[Expansion, Completion]) -> dict[str, Any]:
     expansion, one = declared
     return {
         "table": one.table,
         "cells": len(expansion.cells),
         "seeds": len(expansion.seeds),
         "runs": len(one.runs),
-        "done": _done(one.runs),
+        "done": _count_finished(one.runs),
         "to_run": len(one.missing),
         "gpu_hours": hours(one.missing),
         "kept_bytes": kept_bytes(one.missing),
@@ -367,7 +379,7 @@ def _table_data(declared: tuple[Expansion, Completion]) -> dict[str, Any]:
     }
 
 
-def _purchase_data(purchase: Purchase) -> dict[str, Any]:
+def _budget_json(purchase: Purchase) -> dict[str, Any]:
     return {
         "gpu_hours": purchase.budget,
         "spent_gpu_hours": hours(purchase.runs),
@@ -386,18 +398,18 @@ def _purchase_data(purchase: Purchase) -> dict[str, Any]:
     }
 
 
-def _cluster_data(todo: Sequence[Planned], cluster: Cluster) -> dict[str, Any]:
+def _cluster_json(todo: Sequence[Planned], cluster: Cluster) -> dict[str, Any]:
     wall = wall_hours(todo, cluster)
     return {
         "gpus": cluster.gpus,
         "gpus_of_runs": {run.key: cluster.devices_of(run) for run in todo},
         "runs": len(todo),
         "wall_hours": wall,
-        "busy_fraction": _busy(todo, wall, cluster),
+        "busy_fraction": _utilisation(todo, wall, cluster),
     }
 
 
-def _run_data(run: Planned, made: Plan) -> dict[str, Any]:
+def _run_json(run: Planned, made: Plan) -> dict[str, Any]:
     memory_gb = made.scale.machine.memory_gb
     gpus, gigabytes = fewest_gpus(made, run, memory_gb) if memory_gb else (None, None)
     return {

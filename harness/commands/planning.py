@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from harness.commands.output import warn
+from harness.commands.output import print_warning
 from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import expand
 from harness.config.members import Expansion
@@ -21,7 +21,7 @@ from harness.planning.throughput import speeds
 from harness.tracking.record import RecordError, Runs
 
 
-def plan_of(
+def plan_runs(
     expansions: Sequence[Expansion], profile: str, site: Site, gpu: str | None = None, measured: bool = True
 ) -> Plan:
     """Plan the runs of the tables, and estimate their costs on the GPU `gpu`, or by default on the profile's machine.
@@ -34,42 +34,42 @@ def plan_of(
     made = make_plan(expansions, site.runs, Scale(machine, speeds(site.runs, machine) if measured else {}))
     for run in made.runs:
         if run.status == "unreadable":
-            _warn_of_record(run.key, site)
+            _warn_of_unreadable_record(run.key, site)
     return with_sharing(made, site.gpu_share)
 
 
-def name_changed(plan: Plan) -> None:
+def warn_of_changed_code(plan: Plan) -> None:
     """Warn the user about finished runs that were computed by code that has changed since then."""
     changed = [title(run) for run in plan.runs if run.other_code]
     if changed:
         named = f"{', '.join(changed[:3])}{f' and {len(changed) - 3} more' if len(changed) > 3 else ''}"
         remedy = "`harness run ... --redo-changed` repeats these runs"
-        warn(f"{named}: computed, at least in part, by code that has changed since then; {remedy}")
+        print_warning(f"{named}: computed, at least in part, by code that has changed since then; {remedy}")
 
 
-def _warn_of_record(key: str, site: Site) -> None:
+def _warn_of_unreadable_record(key: str, site: Site) -> None:
     """Warn the user about a record that cannot be read; its run is left out, and all other runs continue."""
     try:
         site.runs.read(key)
     except RecordError as error:
-        warn(str(error))
+        print_warning(str(error))
 
 
-def all_plans(site: Site) -> list[Plan]:
+def plan_all_tables(site: Site) -> list[Plan]:
     """Plan every table at the scale of every profile, with the declared seeds and all other seeds of existing runs.
 
     Sweeps are planned for the profiles at which they have been started.
     """
-    seeds = _seeds(site.runs)
+    seeds = _recorded_seeds(site.runs)
     plans = []
     for profile in profile_names():
         own = [name for name in sweep_names() if (sweep_folder(name) / profile).is_dir()]
         expansions = [expand(table, profile, also=seeds) for table in (*table_ids(), *own)]
-        plans.append(plan_of(expansions, profile, site, measured=False))
+        plans.append(plan_runs(expansions, profile, site, measured=False))
     return plans
 
 
-def _seeds(runs: Runs) -> set[int]:
+def _recorded_seeds(runs: Runs) -> set[int]:
     """Return the seeds of all runs that ever started; users may have requested more seeds than a table declares."""
     found = set()
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping

@@ -9,7 +9,7 @@ from typing import Any
 from harness.commands.arguments import (
     positive_int,
 )
-from harness.commands.output import say
+from harness.commands.output import print_line
 from harness.planning.site import read_site
 
 
@@ -52,4 +52,4 @@ def prepare(dataset: str | None, **options: Any) -> int:
     """Prepare a dataset, add image lists to it, or check it; if no name is given, list all datasets."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports numpy and dataset readers
 
-    return prepare_command.prepare(dataset, prepare_command.PrepareOptions(**options), read_site().data, say)
+    return prepare_command.prepare(dataset, prepare_command.PrepareOptions(**options), read_site().data, print_line)

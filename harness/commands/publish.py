@@ -6,14 +6,14 @@ from argparse import ArgumentParser
 from dataclasses import replace
 from pathlib import Path
 
-from harness.commands.addresses import addressed_cell
+from harness.commands.addresses import resolve_cell
 from harness.commands.arguments import add_profile
-from harness.commands.datasets import prepared_here
-from harness.commands.output import say
-from harness.commands.planning import plan_of
-from harness.commands.rendering import Target, layouts_of, render
-from harness.commands.results import as_synced, live
-from harness.commands.selection import expansions_of, parse_request
+from harness.commands.datasets import inspect_datasets
+from harness.commands.output import print_line
+from harness.commands.planning import plan_runs
+from harness.commands.rendering import ReportDestination, read_layouts, render_report
+from harness.commands.results import read_results_without_sync, sync_and_read_results
+from harness.commands.selection import expand_tables, parse_table_names
 from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
 from harness.core.file_io import write_whole
@@ -21,7 +21,7 @@ from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
 from harness.tracking.results import write_results_file
 
-RESULTS = "results"
+ALL_RESULTS = "results"
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -44,12 +44,12 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def publish(what: str, profile: str, licence: str, out: Path) -> int:
     """Write the encoder of a cell, or all tables, figures and results, to the folder `out`, with a README.md."""
-    if what == RESULTS:
+    if what == ALL_RESULTS:
         _publish_results(profile, licence, out)
     elif ":" in what:
         _publish_encoder(what, profile, licence, out)
     else:
-        raise ConfigError(f"'{what}': name a cell, such as table5b:byol, or publish all `{RESULTS}`")
+        raise ConfigError(f"'{what}': name a cell, such as table5b:byol, or publish all `{ALL_RESULTS}`")
     return 0
 
 
@@ -57,30 +57,32 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     from harness.interop import exporting  # noqa: PLC0415  # imports torch
     from harness.reporting.cards import render_model_card  # noqa: PLC0415  # imports jinja2
 
-    (chosen, *_) = addressed_cell(address, profile).members
+    (chosen, *_) = resolve_cell(address, profile).members
     if chosen.pretraining is None:
         raise ConfigError(f"{address} was not trained here, but imported or not trained at all; publish another cell")
-    cell = addressed_cell(":".join(address.split(":")[:2]), profile)
+    cell = resolve_cell(":".join(address.split(":")[:2]), profile)
     members = {member.seed: member for member in (*cell.members, chosen)}
     cell = replace(cell, members=tuple(members.values()))
     site = read_site()
-    results = as_synced(plan_of([cell], profile, site, measured=False), site)
+    results = read_results_without_sync(plan_runs([cell], profile, site, measured=False), site)
     facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)
     write_whole(out / "README.md", render_model_card(cell, chosen, results, facts, libraries, licence).encode())
-    say(f"{shown(out)}: README.md shows how to load the encoder")
+    print_line(f"{shown(out)}: README.md shows how to load the encoder")
 
 
 def _publish_results(profile: str, licence: str, out: Path) -> None:
     from harness.reporting.cards import render_results_card  # noqa: PLC0415  # imports jinja2
 
-    request, site = parse_request([]), read_site()
-    expansions = expansions_of(request, profile, None)
-    layouts = layouts_of(request, expansions)
-    plan = plan_of(expansions, profile, site, measured=False)
-    results, prepared = live(plan, site), prepared_here(layouts, profile, site, None)
-    target = Target(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
-    render(request, layouts, expansions, profile, results, {}, prepared, target)
+    request, site = parse_table_names([]), read_site()
+    expansions = expand_tables(request, profile, None)
+    layouts = read_layouts(request, expansions)
+    plan = plan_runs(expansions, profile, site, measured=False)
+    results, prepared = sync_and_read_results(plan, site), inspect_datasets(layouts, profile, site, None)
+    target = ReportDestination(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
+    render_report(request, layouts, expansions, profile, results, {}, prepared, target)
     write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
     card = render_results_card((layouts[table] for table in request.tables), profile, current_commit(), licence)
     write_whole(out / "README.md", card.encode())
-    say(f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz")
+    print_line(
+        f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz"
+    )

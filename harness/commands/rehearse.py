@@ -9,13 +9,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from harness.commands.arguments import add_cells, add_profile, add_table_names
-from harness.commands.datasets import ready_data
-from harness.commands.output import count, grid, print_grid, say
-from harness.commands.plan import PlanOptions, price
-from harness.commands.planning import plan_of
-from harness.commands.rendering import build_tables, built_folder, layouts_of
-from harness.commands.results import live
-from harness.commands.selection import chosen_cells, expansions_of, parse_request
+from harness.commands.datasets import ensure_datasets
+from harness.commands.output import pluralize, print_line, print_table, text_table
+from harness.commands.plan import PlanOptions, print_cost_summary
+from harness.commands.planning import plan_runs
+from harness.commands.rendering import build_tables, read_layouts, report_folder
+from harness.commands.results import sync_and_read_results
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.members import Expansion
 from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
@@ -45,30 +45,34 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
     """
     real = read_site()
     check_writable(real)
-    check_built(built_folder(f"{profile}-rehearsal"))
-    request = parse_request(names)
-    whole = chosen_cells(expansions_of(request, profile, seeds=None), cell)
-    once = chosen_cells(expansions_of(request, profile, seeds=1), cell)
+    check_built(report_folder(f"{profile}-rehearsal"))
+    request = parse_table_names(names)
+    whole = filter_cells(expand_tables(request, profile, seeds=None), cell)
+    once = filter_cells(expand_tables(request, profile, seeds=1), cell)
     short = rehearsed(once)
     if not short:
         raise ConfigError(f"no runs are declared for {', '.join(names)}, so there is nothing to rehearse")
     site = real.rehearsal
-    with _alone(site):
-        plan = _planned_anew(short, profile, site, real.runs)
-        say(f"rehearsing {count(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
-        runs = Rehearsed(plan_of(whole, profile, real), stand_ins(short, once))
-        problems, gpus = _performed(plan, runs, site)
-        tables = build_tables(layouts_of(request, short), short, profile, live(plan, site), PreparedDatasets())
+    with _rehearsal_lock(site):
+        plan = _reset_and_plan(short, profile, site, real.runs)
+        print_line(
+            f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}"
+        )
+        runs = Rehearsed(plan_runs(whole, profile, real), stand_ins(short, once))
+        problems, gpus = _execute_short_runs(plan, runs, site)
+        tables = build_tables(
+            read_layouts(request, short), short, profile, sync_and_read_results(plan, site), PreparedDatasets()
+        )
         for table in request.tables:
-            write_table(tables[table], built_folder(f"{profile}-rehearsal"))
+            write_table(tables[table], report_folder(f"{profile}-rehearsal"))
         records = {run.key: record for run in plan.runs if (record := site.runs.read(run.key)) is not None}
-        _print_forms(plan, records, gpus.memory_gb)
+        _print_speeds(plan, records, gpus.memory_gb)
         for key in records:
-            _leave_record(site.runs, key)
+            _delete_large_files(site.runs, key)
     devices = [str(record.environment.get("device")) for record in records.values()]
-    say("")
-    say("cost of the full runs:")
-    price(
+    print_line("")
+    print_line("cost of the full runs:")
+    print_cost_summary(
         PlanOptions(
             names=names,
             profile=profile,
@@ -77,15 +81,15 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
             gpus=gpus.number or None,
         )
     )
-    say("")
+    print_line("")
     for problem in problems:
-        say(f"problem: {problem}")
-    say(f"{count(len(problems), 'problem')} in {count(len(plan.runs), 'form')} of run")
+        print_line(f"problem: {problem}")
+    print_line(f"{pluralize(len(problems), 'problem')} in {pluralize(len(plan.runs), 'form')} of run")
     return 1 if problems else 0
 
 
 @contextmanager
-def _alone(site: Site) -> Iterator[None]:
+def _rehearsal_lock(site: Site) -> Iterator[None]:
     site.home.mkdir(parents=True, exist_ok=True)
     with (site.home / "lock").open("w") as lock:
         try:
@@ -95,9 +99,9 @@ def _alone(site: Site) -> Iterator[None]:
         yield
 
 
-def _planned_anew(short: Sequence[Expansion], profile: str, site: Site, real: Runs) -> Plan:
+def _reset_and_plan(short: Sequence[Expansion], profile: str, site: Site, real: Runs) -> Plan:
     """Delete earlier results of the short runs, link to the imported encoders, and plan the short runs."""
-    plan = plan_of(short, profile, site, measured=False)
+    plan = plan_runs(short, profile, site, measured=False)
     for key in plan.keys():  # noqa: SIM118  # a plan is not a mapping
         shutil.rmtree(site.runs.base(key), ignore_errors=True)
     for file in (*site.home.glob("mlflow.db*"), site.home / KILLED):
@@ -107,19 +111,19 @@ def _planned_anew(short: Sequence[Expansion], profile: str, site: Site, real: Ru
         if subject.imported and encoder.exists():
             site.runs.folder(key).mkdir(parents=True)
             (site.runs.folder(key) / encoder.name).symlink_to(encoder)
-    return plan_of(short, profile, site, measured=False)
+    return plan_runs(short, profile, site, measured=False)
 
 
-def _performed(plan: Plan, runs: Rehearsed, site: Site) -> tuple[list[str], Gpus]:
+def _execute_short_runs(plan: Plan, runs: Rehearsed, site: Site) -> tuple[list[str], Gpus]:
     """Execute the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
-    ready = ready_data(plan, (), site)
+    ready = ensure_datasets(plan, (), site)
     lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}
     problems = [f"{title(run)}: {run.dataset} is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:
         return problems, Gpus(0)
     from harness.scheduling.driver import sweep  # noqa: PLC0415  # imports Ray
 
-    outcome = sweep(ready, site, say, runs)
+    outcome = sweep(ready, site, print_line, runs)
     for run in outcome.failed:
         record = site.runs.read(run.key)
         reason = outcome.reasons.get(run.key) or (record.error if record else None) or "unknown error"
@@ -133,16 +137,16 @@ def _performed(plan: Plan, runs: Rehearsed, site: Site) -> tuple[list[str], Gpus
     return problems, outcome.gpus
 
 
-def _print_forms(plan: Plan, records: dict[str, Record], memory_gb: float | None) -> None:
+def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | None) -> None:
     """Print the state and speed of each short run, and the fraction of time in which it waited for images."""
     held = f"GPU GB (of {memory_gb:.0f})" if memory_gb else "GPU GB"
-    shown = grid(["run", "state"], ["devices", held, "s/update", "images/s", "waiting"])
+    shown = text_table(["run", "state"], ["devices", held, "s/update", "images/s", "waiting"])
     for run in plan.runs:
-        shown.add_row(title(run), *_row(run, records.get(run.key)))
-    print_grid(shown)
+        shown.add_row(title(run), *_speed_row(run, records.get(run.key)))
+    print_table(shown)
 
 
-def _row(run: Planned, record: Record | None) -> list[str]:
+def _speed_row(run: Planned, record: Record | None) -> list[str]:
     if record is None:
         return ["not tried", *["-"] * 5]
     cost, seconds = record.cost, record.cost.get("update_s")
@@ -158,7 +162,7 @@ def _row(run: Planned, record: Record | None) -> list[str]:
     ]
 
 
-def _leave_record(runs: Runs, key: str) -> None:
+def _delete_large_files(runs: Runs, key: str) -> None:
     """Delete the large files of a rehearsed run, and keep the small ones, from which `harness plan` reads speeds."""
     for name in ("checkpoints", FEATURES):
         shutil.rmtree(runs.folder(key) / name, ignore_errors=True)

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from harness.commands.datasets import prepared_here
-from harness.commands.output import say
-from harness.commands.planning import name_changed
-from harness.commands.results import live
-from harness.commands.selection import Request
+from harness.commands.datasets import inspect_datasets
+from harness.commands.output import print_line
+from harness.commands.planning import warn_of_changed_code
+from harness.commands.results import sync_and_read_results
+from harness.commands.selection import TableSelection
 from harness.config.declarations import output_root, table_ids
 from harness.config.expand import declared_cells
 from harness.config.members import Expansion
@@ -39,7 +39,7 @@ from harness.tracking.results import Results
 
 
 @dataclass(frozen=True)
-class Target:
+class ReportDestination:
     """The folder to which a report is written, and what its tables say about the origin of their numbers.
 
     origin: a sentence that says where the results come from; empty if they come from runs in HARNESS_HOME.
@@ -51,12 +51,12 @@ class Target:
     changed: frozenset[str] = frozenset()
 
 
-def built_folder(name: str) -> Path:
+def report_folder(name: str) -> Path:
     return output_root() / "tables" / "built" / name
 
 
-def report_live(
-    request: Request,
+def render_report_from_home(
+    request: TableSelection,
     layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     plan: Plan,
@@ -64,22 +64,22 @@ def report_live(
     site: Site,
 ) -> PreparedDatasets:
     """Render tables and figures from the runs in HARNESS_HOME; return which datasets are prepared."""
-    prepared = prepared_here(layouts, profile, site, plan)
-    name_changed(plan)
-    render(
+    prepared = inspect_datasets(layouts, profile, site, plan)
+    warn_of_changed_code(plan)
+    render_report(
         request,
         layouts,
         expansions,
         profile,
-        live(plan, site),
-        under_way(plan, site),
+        sync_and_read_results(plan, site),
+        _running_progress(plan, site),
         prepared,
-        Target(built_folder(profile), changed=frozenset(run.key for run in plan.runs if run.other_code)),
+        ReportDestination(report_folder(profile), changed=frozenset(run.key for run in plan.runs if run.other_code)),
     )
     return prepared
 
 
-def check_folders(request: Request, folder: Path) -> None:
+def check_report_folders(request: TableSelection, folder: Path) -> None:
     """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
     own = set(request.tables).intersection(sweep_names())
     for name in own:
@@ -88,7 +88,7 @@ def check_folders(request: Request, folder: Path) -> None:
         check_built(folder)
 
 
-def layouts_of(request: Request, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:
+def read_layouts(request: TableSelection, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:
     """Return the layouts of the requested tables, and of the tables whose numbers the requested figures show.
 
     The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
@@ -103,52 +103,52 @@ def layouts_of(request: Request, expansions: Sequence[Expansion]) -> dict[str, T
     }
 
 
-def render(
-    request: Request,
+def render_report(
+    request: TableSelection,
     layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     profile: str,
     results: Results,
     under_way: Mapping[str, float],
     prepared: PreparedDatasets,
-    target: Target,
+    target: ReportDestination,
 ) -> None:
     """Write and print the tables and draw the figures.
 
     If all tables and figures were requested, write the HTML page too.
     """
-    check_folders(request, target.folder)
+    check_report_folders(request, target.folder)
     claims = read_claims()
     built = build_tables(layouts, expansions, profile, results, prepared)
-    changed = {one.table: _cells_of(one, target.changed) for one in expansions}
+    changed = {one.table: _cells_using(one, target.changed) for one in expansions}
     tables = {
-        name: replace(_compared(table, claims), origin=target.origin, changed_code_cells=changed.get(name, ()))
+        name: replace(_with_agreement(table, claims), origin=target.origin, changed_code_cells=changed.get(name, ()))
         for name, table in built.items()
     }
     for table in request.tables:
         own = not tables[table].layout.has_paper
         folder = sweep_folder(table) / target.folder.name if own else target.folder
         written = write_table(tables[table], folder)
-        say("")
+        print_line("")
         for line in render_markdown(tables[table]).split("\n"):
-            say(line)
+            print_line(line)
         if own:
             expansion = next(one for one in expansions if one.table == table)
             written += _write_sweep(tables[table], expansion, results, under_way, folder)
-        say(f"written: {_shown(written)}")
+        print_line(f"written: {_format_paths(written)}")
     curves = CurveReader(results, expansions)
     figures = {figure: write_figure(figure, tables, curves, target.folder) for figure in request.figures}
     drawn = {figure: written for figure, written in figures.items() if written}
     for written in drawn.values():
-        say(f"drawn: {_shown(written)}")
+        print_line(f"drawn: {_format_paths(written)}")
     if empty := [figure for figure in figures if figure not in drawn]:
-        say(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
+        print_line(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     if request.everything:
         papers = tuple(tables[table] for table in request.tables)
         figures_of = [(figure, read_figure_layout(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
         agreement = _draw_agreement(papers, target.folder)
-        page = _page(target.folder, papers, expansions, figures_of, results, under_way, claims, agreement)
-        say(f"page: {_shown([page])}")
+        page = _write_page(target.folder, papers, expansions, figures_of, results, under_way, claims, agreement)
+        print_line(f"page: {_format_paths([page])}")
 
 
 def build_tables(
@@ -168,12 +168,12 @@ def build_tables(
     return tables
 
 
-def _cells_of(expansion: Expansion, runs: frozenset[str]) -> tuple[str, ...]:
+def _cells_using(expansion: Expansion, runs: frozenset[str]) -> tuple[str, ...]:
     """Return the ids of the cells that use at least one of the given runs."""
     return tuple(dict.fromkeys(member.cell for member in expansion.members if not runs.isdisjoint(member.keys)))
 
 
-def _compared(table: Table, claims: Sequence[Claim]) -> Table:
+def _with_agreement(table: Table, claims: Sequence[Claim]) -> Table:
     """Return a table with its comparison to the paper; if the table has no numbers yet, return it unchanged."""
     if not any(number.values for number in table.numbers.values()):
         return table
@@ -196,7 +196,7 @@ def _write_sweep(
     for path, content in files.items():
         write_whole(path, content)
     figures = [(table.layout.name, table.caption, path) for path in files if path.suffix == ".svg"]
-    return [*files, _page(folder, (table,), [expansion], figures, results, under_way, ())]
+    return [*files, _write_page(folder, (table,), [expansion], figures, results, under_way, ())]
 
 
 def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
@@ -207,11 +207,11 @@ def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
     for path, content in files.items():
         write_whole(path, content)
     if files:
-        say(f"drawn: {_shown(list(files))}")
+        print_line(f"drawn: {_format_paths(list(files))}")
     return next(iter(files), None)
 
 
-def _page(
+def _write_page(
     folder: Path,
     tables: tuple[Table, ...],
     expansions: Sequence[Expansion],
@@ -238,12 +238,12 @@ def _page(
     return write_page(page, folder)
 
 
-def _shown(paths: Sequence[Path]) -> str:
+def _format_paths(paths: Sequence[Path]) -> str:
     root = output_root()
     return ", ".join(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in paths)
 
 
-def under_way(plan: Plan, site: Site) -> dict[str, float]:
+def _running_progress(plan: Plan, site: Site) -> dict[str, float]:
     """Return the progress of each running run, from 0 to 1, or an empty dictionary if storage does not answer."""
     left = replace(plan, runs=tuple(run for run in plan.runs if run.status != "done"))
     try:

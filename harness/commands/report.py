@@ -11,10 +11,16 @@ from harness.commands.arguments import (
     add_seeds,
     add_table_names,
 )
-from harness.commands.datasets import prepared_here
-from harness.commands.planning import plan_of
-from harness.commands.rendering import Target, built_folder, layouts_of, render, report_live
-from harness.commands.selection import expansions_of, parse_request
+from harness.commands.datasets import inspect_datasets
+from harness.commands.planning import plan_runs
+from harness.commands.rendering import (
+    ReportDestination,
+    read_layouts,
+    render_report,
+    render_report_from_home,
+    report_folder,
+)
+from harness.commands.selection import expand_tables, parse_table_names
 from harness.core.errors import masked, one_line
 from harness.core.limited_process import room_for, run_limited
 from harness.planning.site import read_site
@@ -45,29 +51,31 @@ def report(names: Sequence[str], profile: str, seeds: int | None, source: str | 
         if "://" in source:
             return _report_from(names, profile, seeds, source)
         return run_limited(_report_from, names, profile, seeds, source, room=room_for(Path(source)), files=source)
-    request = parse_request(names)
-    expansions = expansions_of(request, profile, seeds)
+    request = parse_table_names(names)
+    expansions = expand_tables(request, profile, seeds)
     site = read_site()
-    plan = plan_of(expansions, profile, site, measured=False)
-    report_live(request, layouts_of(request, expansions), expansions, plan, profile, site)
+    plan = plan_runs(expansions, profile, site, measured=False)
+    render_report_from_home(request, read_layouts(request, expansions), expansions, plan, profile, site)
     return 0
 
 
 def _report_from(names: Sequence[str], profile: str, seeds: int | None, source: str) -> int:
     """Render tables and figures from `source`, which is a results file or the address of an MLflow store."""
-    request = parse_request(names)
-    expansions = expansions_of(request, profile, seeds)
-    layouts, site = layouts_of(request, expansions), read_site()
-    results, name, origin = _elsewhere(source)
+    request = parse_table_names(names)
+    expansions = expand_tables(request, profile, seeds)
+    layouts, site = read_layouts(request, expansions), read_site()
+    results, name, origin = _read_source(source)
     records = (results.record(key) for expansion in expansions for key in expansion.runs())
     changed = frozenset(one.key for one in records if one and by_other_code(one))
     # use a separate folder, so that the tables made from the user's own runs are not overwritten
-    target = Target(built_folder(f"{profile}-from-{name}"), origin, changed)
-    render(request, layouts, expansions, profile, results, {}, prepared_here(layouts, profile, site, None), target)
+    target = ReportDestination(report_folder(f"{profile}-from-{name}"), origin, changed)
+    render_report(
+        request, layouts, expansions, profile, results, {}, inspect_datasets(layouts, profile, site, None), target
+    )
     return 0
 
 
-def _elsewhere(source: str) -> tuple[Results, str, str]:
+def _read_source(source: str) -> tuple[Results, str, str]:
     """Read results from a file or an MLflow store.
 
     Return the results, a name for their folder, and a sentence that names the source.

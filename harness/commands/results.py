@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from harness.commands.output import warn
+from harness.commands.output import print_warning
 from harness.core.errors import ConfigError
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -15,25 +15,25 @@ from harness.tracking.store import MemoryStore, Store, Stored, StoreError
 from harness.tracking.sync import sync, sync_cached
 
 
-def live(plan: Plan, site: Site) -> Results:
+def sync_and_read_results(plan: Plan, site: Site) -> Results:
     """Copy new results to MLflow and return all results.
 
     If MLflow does not answer, read the results from the records of the runs.
     """
-    # for unreadable records, `plan_of` has already printed a warning
+    # for unreadable records, `plan_runs` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
     labels, store = plan.labels(), open_store(site)
     try:
-        _, known = sync_cached(site.runs, store, keys, labels, warn)
+        _, known = sync_cached(site.runs, store, keys, labels, print_warning)
     except StoreError as error:
-        warn(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
+        print_warning(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
         store = MemoryStore(site.tracking_uri)
-        sync(site.runs, store, keys, labels, warn)
+        sync(site.runs, store, keys, labels, print_warning)
         return Live(store, site.runs)
     return Live(store, site.runs, known)
 
 
-def as_synced(plan: Plan, site: Site) -> Results:
+def read_results_without_sync(plan: Plan, site: Site) -> Results:
     """Return the results that MLflow would have after `harness sync`, without writing to MLflow."""
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
     began, store = site.runs.began(keys), MemoryStore(site.tracking_uri)
@@ -42,8 +42,8 @@ def as_synced(plan: Plan, site: Site) -> Results:
         # if a run has both a record and a copy in MLflow, the record is used
         store.runs |= {key: replace(stored, stamp="") for key, stored in found.items()}
     except StoreError as error:
-        warn(f"{error}; reporting from {site.runs.path}")
-    sync(site.runs, store, keys, warn=warn)
+        print_warning(f"{error}; reporting from {site.runs.path}")
+    sync(site.runs, store, keys, warn=print_warning)
     return Live(store, site.runs)
 
 
@@ -61,6 +61,6 @@ def sync_to_mlflow(
 ) -> tuple[list[str], dict[str, Stored]]:
     labels = {key: own for plan in plans for key, own in plan.labels().items()}
     try:
-        return sync_cached(site.runs, store, keys or site.runs.keys(), labels, warn, rebuild, verify)
+        return sync_cached(site.runs, store, keys or site.runs.keys(), labels, print_warning, rebuild, verify)
     except StoreError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None

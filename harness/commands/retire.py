@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 
-from harness.commands.addresses import addressed_run
+from harness.commands.addresses import resolve_run_key
 from harness.commands.arguments import (
     add_run_address,
 )
-from harness.commands.output import say, warn
+from harness.commands.output import print_line, print_warning
 from harness.commands.results import open_store
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
@@ -26,11 +26,11 @@ def add_arguments(parser: ArgumentParser) -> None:
 def retire(address: str, profile: str, reason: str) -> int:
     """Retire a run, so that tables leave it out; the next sweep that needs the run trains it again."""
     site = read_site()
-    retired = garbage_collection.retire(site.runs, addressed_run(address, profile, site.runs), reason)
+    retired = garbage_collection.retire(site.runs, resolve_run_key(address, profile, site.runs), reason)
     for one in retired:
-        say(f"retired {one.kind} {one.key}")
+        print_line(f"retired {one.kind} {one.key}")
     try:
-        sync(site.runs, open_store(site), [one.key for one in retired], warn=warn)
+        sync(site.runs, open_store(site), [one.key for one in retired], warn=print_warning)
     except StoreError as error:
         raise ConfigError(f"{error}; the runs are retired here, and `harness sync` updates MLflow later") from None
     return 0

@@ -13,12 +13,12 @@ from harness.commands.arguments import (
     add_profile,
     add_seeds,
 )
-from harness.commands.datasets import counted_datasets, ready_data
-from harness.commands.output import say, warn
-from harness.commands.planning import plan_of
-from harness.commands.rendering import built_folder, check_folders, layouts_of, report_live
+from harness.commands.datasets import ensure_datasets, table10_datasets
+from harness.commands.output import print_line, print_warning
+from harness.commands.planning import plan_runs
+from harness.commands.rendering import check_report_folders, read_layouts, render_report_from_home, report_folder
 from harness.commands.results import open_store
-from harness.commands.selection import chosen_cells, expansions_of, parse_request
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.planning.plan import Plan, Planned
 from harness.planning.plan import status as standing
 from harness.planning.progress import title
@@ -51,54 +51,54 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     started = time.monotonic()
     site = read_site()
     check_writable(site)
-    request = parse_request(names)
-    check_folders(request, built_folder(profile))
-    expansions = expansions_of(request, profile, seeds)
-    chosen = chosen_cells(expansions, cell)
-    layouts = layouts_of(request, expansions)
-    plan = plan_of(chosen, profile, site)
+    request = parse_table_names(names)
+    check_report_folders(request, report_folder(profile))
+    expansions = expand_tables(request, profile, seeds)
+    chosen = filter_cells(expansions, cell)
+    layouts = read_layouts(request, expansions)
+    plan = plan_runs(chosen, profile, site)
     if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
         for one in changed:
             # `retire` marks the run and its evaluations as invalid, so that the next plan contains them again
             retire(site.runs, one.key, "its code has changed since then")
-        say(f"to be repeated: {', '.join(title(one) for one in changed)}")
-        plan = plan_of(chosen, profile, site)
-    whole = plan_of(expansions, profile, site, measured=False) if cell else plan
-    ready = ready_data(plan, counted_datasets(layouts, profile).values(), site)
+        print_line(f"to be repeated: {', '.join(title(one) for one in changed)}")
+        plan = plan_runs(chosen, profile, site)
+    whole = plan_runs(expansions, profile, site, measured=False) if cell else plan
+    ready = ensure_datasets(plan, table10_datasets(layouts, profile).values(), site)
     outcome, records, ready_s = None, {}, time.monotonic() - started
     if ready.missing:
-        outcome = _sweep(ready, site)
-        records = _records(ready, site)
-        _say_problems(ready, site, outcome, records)
+        outcome = _execute_missing(ready, site)
+        records = _read_records(ready, site)
+        _print_problems(ready, site, outcome, records)
         if any(one.own for one in expansions):  # a search has stopped some trainings, and its table says which
-            expansions = expansions_of(request, profile, seeds)
-            layouts = layouts_of(request, expansions)
+            expansions = expand_tables(request, profile, seeds)
+            layouts = read_layouts(request, expansions)
     else:
         left = f"{len(plan.missing)} wait for data" if plan.missing else "nothing is left to run"
-        say(f"{sum(run.finished for run in plan.runs)} of {len(plan.runs)} runs are finished; {left}")
+        print_line(f"{sum(run.finished for run in plan.runs)} of {len(plan.runs)} runs are finished; {left}")
     swept = time.monotonic()
-    prepared = report_live(request, layouts, expansions, whole, profile, site)
+    prepared = render_report_from_home(request, layouts, expansions, whole, profile, site)
     if outcome is not None:
-        _say_times(records.values(), outcome, {"data": ready_s, "report": time.monotonic() - swept})
+        _print_times(records.values(), outcome, {"data": ready_s, "report": time.monotonic() - swept})
     failed = outcome is not None and bool(outcome.failed or outcome.skipped)
-    bad = any(_is_bad(one, site) for one in plan.runs)
+    bad = any(_has_failed(one, site) for one in plan.runs)
     asked = {(one.table, cell) for one in chosen for cell in one.cells}
     lacks_data = any(where in asked or where[0] == IMAGE_COUNT_TABLE for where in prepared.commands)
     return 1 if failed or bad or lacks_data else 0
 
 
-def _sweep(plan: Plan, site: Site) -> Outcome:
+def _execute_missing(plan: Plan, site: Site) -> Outcome:
     from harness.scheduling.driver import sweep  # noqa: PLC0415  # imports Ray
 
     shared = f", {plan.shared} shared" if plan.shared else ""
     done = len(plan.runs) - len(plan.missing)
-    say(f"{len(plan.missing)} runs to do, {done} done{shared}; results in {site.home}")
+    print_line(f"{len(plan.missing)} runs to do, {done} done{shared}; results in {site.home}")
     begun: set[str] = set()
-    with Syncer(site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), warn):
-        return sweep(plan, site, say, begun=begun)
+    with Syncer(site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), print_warning):
+        return sweep(plan, site, print_line, begun=begun)
 
 
-def _records(plan: Plan, site: Site) -> dict[str, Record]:
+def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
     """Return the records of the runs that were just executed, by run key; warn once if some records cannot be read."""
     found, errors = {}, []
     for run in plan.missing:
@@ -111,11 +111,11 @@ def _records(plan: Plan, site: Site) -> dict[str, Record]:
             found[run.key] = record
     if errors:
         lost = f"{len(errors)} of {len(plan.missing)} records cannot be read ({errors[0]})"
-        warn(f"{lost}; notes and times of these runs are left out")
+        print_warning(f"{lost}; notes and times of these runs are left out")
     return found
 
 
-def _is_bad(run: Planned, site: Site) -> bool:
+def _has_failed(run: Planned, site: Site) -> bool:
     """Return whether a run has failed or its record cannot be read."""
     try:
         return standing(site.runs, run.key, run.spec) in ("failed", "unreadable")
@@ -123,27 +123,27 @@ def _is_bad(run: Planned, site: Site) -> bool:
         return True
 
 
-def _say_problems(plan: Plan, site: Site, outcome: Outcome, records: Mapping[str, Record]) -> None:
+def _print_problems(plan: Plan, site: Site, outcome: Outcome, records: Mapping[str, Record]) -> None:
     """Print which runs failed or were skipped, and the notes that runs have recorded for the user."""
     for failure in outcome.failed:
         record = records.get(failure.key)
         reason = outcome.reasons.get(failure.key) or (record.error if record and record.state == "failed" else None)
-        warn(f"{title(failure)} failed: {reason or 'unknown error'} ({site.runs.folder(failure.key)})")
+        print_warning(f"{title(failure)} failed: {reason or 'unknown error'} ({site.runs.folder(failure.key)})")
     for run in plan.missing:
         for note in records[run.key].notes if run.key in records else ():
-            warn(f"{title(run)}: {note}")
+            print_warning(f"{title(run)}: {note}")
     for skipped in outcome.skipped:
-        warn(f"{title(skipped)} was not run, because a run that it depends on failed")
+        print_warning(f"{title(skipped)} was not run, because a run that it depends on failed")
 
 
-def _say_times(records: Iterable[Record], outcome: Outcome, ours_s: dict[str, float]) -> None:
+def _print_times(records: Iterable[Record], outcome: Outcome, ours_s: dict[str, float]) -> None:
     """Print where the time went; the seconds of runs that were executed at the same time are added up."""
     spent = {"pretraining": 0.0, "evaluation": 0.0}
     first_s = 0.0
     for record in records:
         spent["pretraining" if record.kind == "pretrain" else "evaluation"] += record.cost.get("wall_s", 0.0)
         first_s += record.cost.get("first_update_s", 0.0)
-    say(
+    print_line(
         f"{ours_s['data']:.0f} s data, {outcome.start_s:.0f} s start, {outcome.sweep_s:.0f} s sweep, "
         f"{ours_s['report']:.0f} s report. "
         f"Worker time: {spent['pretraining']:.0f} s pretraining and {spent['evaluation']:.0f} s evaluation, "

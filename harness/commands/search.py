@@ -12,18 +12,18 @@ from harness.commands.arguments import (
     non_negative_hours,
     positive_int,
 )
-from harness.commands.output import count, say
-from harness.commands.planning import plan_of
-from harness.commands.rendering import build_tables, layouts_of
-from harness.commands.results import as_synced
-from harness.commands.selection import expansions_of, parse_request
-from harness.commands.sweep import execute, list_sweeps, run_sweep
-from harness.commands.sweep_declaration import composed, declare
+from harness.commands.output import pluralize, print_line
+from harness.commands.planning import plan_runs
+from harness.commands.rendering import build_tables, read_layouts
+from harness.commands.results import read_results_without_sync
+from harness.commands.selection import expand_tables, parse_table_names
+from harness.commands.sweep import list_sweeps, plan_or_run, run_sweep
+from harness.commands.sweep_declaration import compose_sweep, save_sweep
 from harness.commands.sweep_options import (
     SweepOptions,
     add_settings,
     add_training_options,
-    by_setting,
+    parse_setting_values,
 )
 from harness.config.expand import UNTRAINED, expand, expanded
 from harness.config.members import Expansion
@@ -113,42 +113,46 @@ def search(
     options = SweepOptions(**of_sweep)
     if options.what is None:
         return list_sweeps()
-    told: dict[str, Any] = {"over": by_setting("--over", over), "algorithm": algorithm, "scheduler": scheduler}
+    told: dict[str, Any] = {
+        "over": parse_setting_values("--over", over),
+        "algorithm": algorithm,
+        "scheduler": scheduler,
+    }
     told |= {"seeds": seeds, "trials": trials, "budget_gpu_hours": budget_gpu_hours}
     told |= {"budget_hours": budget_hours, "metric": metric}
     told = {name: value for name, value in told.items() if value}
     if options.what in sweep_names():
-        name = _continued(options, told)
+        name = _update_search(options, told)
     else:
-        name = begin({**options.declaration(), "search": {"over": {}, **told}}, options.name, options.profile)
-    return execute(name, options, find_best)
+        name = declare_search({**options.declaration(), "search": {"over": {}, **told}}, options.name, options.profile)
+    return plan_or_run(name, options, run_search)
 
 
-def find_best(name: str, profile: str) -> int:
+def run_search(name: str, profile: str) -> int:
     """Execute the missing runs of a search, then those of its best combination; return 1 if a run failed."""
     while True:
         if run_sweep(name, profile):
             return 1
-        if not _extended(name, profile):
+        if not _add_trials(name, profile):
             return _test_best(name, profile)
 
 
-def begin(told: Mapping[str, Any], name: str | None, profile: str) -> str:
+def declare_search(told: Mapping[str, Any], name: str | None, profile: str) -> str:
     """Declare a search with its first combinations, and return its name; if it exists already, it is continued."""
-    declared, document = composed(told, name)
-    asked = _search_of(declared)
+    declared, document = compose_sweep(told, name)
+    asked = _search_settings(declared)
     path = declaration(declared.sweep)
     if path.exists():
         known = read_sweep(path)[0]
         # the combinations of a search by Optuna depend on earlier results
         declared = replace(declared, paired=known.paired if known.search == asked else {})
     if not declared.paired:
-        declared = replace(declared, paired=_by_setting(_next(declared, document, [], profile)))
-    _check_measured(declared, document, profile)
-    return declare(declared, document, profile)
+        declared = replace(declared, paired=_values_by_setting(_next_trials(declared, document, [], profile)))
+    _check_metric_is_reported(declared, document, profile)
+    return save_sweep(declared, document, profile)
 
 
-def _continued(options: SweepOptions, told: Mapping[str, Any]) -> str:
+def _update_search(options: SweepOptions, told: Mapping[str, Any]) -> str:
     """Return the name of an existing search, after changing its number of trials, budget or seeds if requested."""
     name = str(options.what)
     declared, document = read_sweep(declaration(name))
@@ -165,20 +169,20 @@ def _continued(options: SweepOptions, told: Mapping[str, Any]) -> str:
         begun = {key: updates for key, updates in stopped_early(name, options.profile).items() if updates}
         write_json(stopped_file(name, options.profile), begun)
     # new combinations depend on the results of all earlier ones, so an interrupted search finishes those first
-    plan = plan_of([expand(name, options.profile)], options.profile, read_site(), measured=False)
+    plan = plan_runs([expand(name, options.profile)], options.profile, read_site(), measured=False)
     if not any(run.spec.pretrains for run in plan.missing):
-        _extended(name, options.profile)
+        _add_trials(name, options.profile)
     return name
 
 
-def _search_of(declared: SweepFile) -> Search:
+def _search_settings(declared: SweepFile) -> Search:
     assert declared.search is not None, "the caller has a search"
     return declared.search
 
 
-def _check_measured(declared: SweepFile, document: SweepDocument, profile: str) -> None:
+def _check_metric_is_reported(declared: SweepFile, document: SweepDocument, profile: str) -> None:
     """Raise ConfigError if the trainings do not report the accuracy by which a search compares them."""
-    search = _search_of(declared)
+    search = _search_settings(declared)
     if (search.scheduler, search.algorithm) == ("none", "random"):
         return
     for member in expanded(*as_table(declared, document), profile).members:
@@ -188,36 +192,38 @@ def _check_measured(declared: SweepFile, document: SweepDocument, profile: str) 
             raise ConfigError(f"{declared.recipe} on {used.data.dataset}: {problem}", "add --scheduler none")
 
 
-def _by_setting(tried: Sequence[Mapping[str, Any]]) -> dict[str, list[Any]]:
+def _values_by_setting(tried: Sequence[Mapping[str, Any]]) -> dict[str, list[Any]]:
     """Return the values of each setting in all combinations, as `paired` contains them."""
     return {setting: [one[setting] for one in tried] for setting in tried[0]}
 
 
-def _extended(name: str, profile: str) -> bool:
+def _add_trials(name: str, profile: str) -> bool:
     """Add the combinations that a search tries next, which may depend on the results; return False if it has ended."""
     declared, document = read_sweep(declaration(name))
     tried, runs = list(combinations(declared, document)), read_site().runs
     keys = [member.subject_key for member in expand(name, profile).members if member.cell != UNTRAINED]
-    scores = [measured(runs, key, _search_of(declared)) for key in keys]
+    scores = [measured(runs, key, _search_settings(declared)) for key in keys]
     scored = list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
-    if new := _next(declared, document, scored, profile):
-        longer = replace(declared, paired=_by_setting([*tried, *new]))
+    if new := _next_trials(declared, document, scored, profile):
+        longer = replace(declared, paired=_values_by_setting([*tried, *new]))
         write_sweep(longer, method_files(declared, document))
     return bool(new)
 
 
-def _next(declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str) -> list[dict[str, Any]]:
+def _next_trials(
+    declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str
+) -> list[dict[str, Any]]:
     """Return the combinations that a search tries next; none if it has made all its trials, or spent its budget."""
-    search = _search_of(declared)
+    search = _search_settings(declared)
     if search.is_over(elapsed_hours(declared.sweep, profile)):
         return []
     count = search.trials - len(tried)
     if search.budget_gpu_hours:
-        count = _affordable(declared, document, tried, profile)
+        count = _affordable_trials(declared, document, tried, profile)
     return next_combinations(search, tried, count)
 
 
-def _affordable(declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str) -> int:
+def _affordable_trials(declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str) -> int:
     """Return how many further combinations the budget of a search pays for.
 
     Every new combination is expected to be trained to its end. If some are stopped early, the rest of their cost pays
@@ -225,12 +231,12 @@ def _affordable(declared: SweepFile, document: SweepDocument, tried: Sequence[Tr
 
     Raises ConfigError if the budget does not pay for a single training.
     """
-    search = _search_of(declared)
+    search = _search_settings(declared)
     assert search.budget_gpu_hours, "the caller has a search with a budget"
     some = next_combinations(search, tried, AT_ONCE)
     if not some:
         return 0
-    draft = replace(declared, paired=_by_setting(some))
+    draft = replace(declared, paired=_values_by_setting(some))
     each = _gpu_hours(expanded(*as_table(draft, document), profile), profile) / len(some)
     spent = _gpu_hours(expand(declared.sweep, profile), profile) if tried else 0.0
     count = int((search.budget_gpu_hours - spent) / each)
@@ -243,7 +249,7 @@ def _affordable(declared: SweepFile, document: SweepDocument, tried: Sequence[Tr
 def _gpu_hours(expansion: Expansion, profile: str) -> float:
     """Return the cost of all runs of a search; of a training that was stopped, only the cost of its updates so far."""
     hours, stopped = 0.0, expansion.stopped
-    for run in plan_of([replace(expansion, stopped={})], profile, read_site()).runs:
+    for run in plan_runs([replace(expansion, stopped={})], profile, read_site()).runs:
         trained = run.key if run.spec.pretrains else subject_of(run.spec)
         done = stopped.get(trained or "")
         share = 1.0 if done is None else done / run.spec.updates if run.spec.pretrains else 0.0
@@ -255,21 +261,21 @@ def _test_best(name: str, profile: str) -> int:
     """Train the best combination of a search with seeds that the search has not used, and show its test results."""
     declared, document = read_sweep(declaration(name))
     values = list(combinations(declared, document))[_best_trial(name, profile) - 1]
-    search, titles = _search_of(declared), varied(declared)
+    search, titles = _search_settings(declared), varied(declared)
     best = replace(
         declared,
         sweep=f"{name}-best",
-        paired=_by_setting([values]),
+        paired=_values_by_setting([values]),
         search=None,
         seeds=search.seeds,
         first_seed=declared.first_seed + declared.seeds,
         test="all",
     )
     write_sweep(best, method_files(declared, document))
-    say("")
+    print_line("")
     found = ", ".join(f"{titles[setting]} {value}" for setting, value in values.items())
-    seeds = count(search.seeds, "other seed")
-    say(f"best on held-out images: {found}; it is now trained with {seeds} and tested ({best.sweep})")
+    seeds = pluralize(search.seeds, "other seed")
+    print_line(f"best on held-out images: {found}; it is now trained with {seeds} and tested ({best.sweep})")
     return run_sweep(best.sweep, profile)
 
 
@@ -278,10 +284,10 @@ def _best_trial(name: str, profile: str) -> int:
 
     Raises ConfigError if no training has succeeded.
     """
-    site, request = read_site(), parse_request([name])
-    expansions = expansions_of(request, profile, None)
-    results = as_synced(plan_of(expansions, profile, site, measured=False), site)
-    table = build_tables(layouts_of(request, expansions), expansions, profile, results, PreparedDatasets())[name]
+    site, request = read_site(), parse_table_names([name])
+    expansions = expand_tables(request, profile, None)
+    results = read_results_without_sync(plan_runs(expansions, profile, site, measured=False), site)
+    table = build_tables(read_layouts(request, expansions), expansions, profile, results, PreparedDatasets())[name]
     layout = table.layout
     assert isinstance(layout, SweepLayout), "a search has the layout of a sweep"
     best = layout.rows[0]

@@ -16,7 +16,7 @@ from harness.reporting.layouts.table_yaml import table_layout_ids
 
 
 @dataclass(frozen=True)
-class Request:
+class TableSelection:
     """The ids of the requested tables and figures, without repetitions, in the order in which the user named them.
 
     everything: whether all tables and figures were requested; if so, an HTML page that shows them is written too.
@@ -27,7 +27,7 @@ class Request:
     everything: bool = False
 
 
-def parse_request(names: Sequence[str]) -> Request:
+def parse_table_names(names: Sequence[str]) -> TableSelection:
     """Find out which tables and figures the user requested.
 
     `table5b` and `5b` name the same table, and `table14` names all parts of Table 14. `tables`, or no name at all,
@@ -43,13 +43,13 @@ def parse_request(names: Sequence[str]) -> Request:
         elif name in own:
             tables.append(name)
         elif name.startswith("figure"):
-            figures += _parts(name.removeprefix("figure"), figure_ids(), "figure")
+            figures += _matching_ids(name.removeprefix("figure"), figure_ids(), "figure")
         else:
-            tables += _parts(name.removeprefix("table"), table_layout_ids(), "table")
-    return Request(tuple(dict.fromkeys(tables)), tuple(dict.fromkeys(figures)), not names or "tables" in names)
+            tables += _matching_ids(name.removeprefix("table"), table_layout_ids(), "table")
+    return TableSelection(tuple(dict.fromkeys(tables)), tuple(dict.fromkeys(figures)), not names or "tables" in names)
 
 
-def _parts(name: str, known: Sequence[str], what: str) -> list[str]:
+def _matching_ids(name: str, known: Sequence[str], what: str) -> list[str]:
     parts = [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]
     if not parts:
         whole = [f"table{one}" for one in table_layout_ids()] + [f"figure{one}" for one in figure_ids()]
@@ -57,7 +57,7 @@ def _parts(name: str, known: Sequence[str], what: str) -> list[str]:
     return parts
 
 
-def expansions_of(request: Request, profile: str, seeds: int | None) -> list[Expansion]:
+def expand_tables(request: TableSelection, profile: str, seeds: int | None) -> list[Expansion]:
     """Return the runs of the requested tables, and of all cells in other tables that the requested figures show.
 
     Tables for which no runs are declared are left out.
@@ -73,11 +73,11 @@ def expansions_of(request: Request, profile: str, seeds: int | None) -> list[Exp
         for table in dict.fromkeys(one.table for one in shown):
             cells = {one.cell for one in shown if one.table == table}
             before = found[table].cells if table in found else ()
-            found[table] = _restricted(expand(table, profile, seeds), cells.union(before))
+            found[table] = _with_cells(expand(table, profile, seeds), cells.union(before))
     return list(found.values())
 
 
-def chosen_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> list[Expansion]:
+def filter_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> list[Expansion]:
     """Return the tables with only those cells whose names match one of the patterns; without patterns, keep all cells.
 
     The patterns may contain wildcards as in a shell.
@@ -92,9 +92,9 @@ def chosen_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> li
         if not (matches := fnmatch.filter(known, pattern)):
             raise ConfigError(f"--cell: {unknown(pattern, known, 'cell')}")
         kept.update(matches)
-    return [left for expansion in expansions if (left := _restricted(expansion, kept)).cells]
+    return [left for expansion in expansions if (left := _with_cells(expansion, kept)).cells]
 
 
-def _restricted(expansion: Expansion, cells: set[str]) -> Expansion:
+def _with_cells(expansion: Expansion, cells: set[str]) -> Expansion:
     members = tuple(member for member in expansion.members if member.cell in cells)
     return replace(expansion, cells=tuple(cell for cell in expansion.cells if cell in cells), members=members)

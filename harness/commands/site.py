@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 
-from harness.commands.output import say
+from harness.commands.output import print_line
 from harness.config.site_settings import VARIABLES, settings
 from harness.core.errors import ConfigError, masked
 from harness.core.from_dict import unknown
@@ -26,9 +26,9 @@ def show_site(key: str | None) -> int:
         raise ConfigError(unknown(key, VARIABLES, "setting"))
     values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in VARIABLES}
     if key is not None:
-        say(values[key])
+        print_line(values[key])
         return 0
     for name, value in values.items():
         by = settings_by_name[name].by if name in settings_by_name else "default"
-        say(f"{name:13} {masked(value) or '-'}  ({by})")
+        print_line(f"{name:13} {masked(value) or '-'}  ({by})")
     return 0

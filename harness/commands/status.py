@@ -9,9 +9,9 @@ from harness.commands.arguments import (
     add_json,
     add_selection,
 )
-from harness.commands.output import print_json, say
-from harness.commands.planning import name_changed, plan_of
-from harness.commands.selection import chosen_cells, expansions_of, parse_request
+from harness.commands.output import print_json, print_line
+from harness.commands.planning import plan_runs, warn_of_changed_code
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.core.units import format_duration
 from harness.planning.progress import lines, summary, title
 from harness.planning.site import read_site
@@ -26,9 +26,9 @@ def add_arguments(parser: ArgumentParser) -> None:
 def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], json: bool) -> int:
     """Print the progress of every run, no matter which process executes it."""
     site = read_site()
-    expansions = chosen_cells(expansions_of(parse_request(names), profile, seeds), cell)
-    made = plan_of(expansions, profile, site)
-    name_changed(made)
+    expansions = filter_cells(expand_tables(parse_table_names(names), profile, seeds), cell)
+    made = plan_runs(expansions, profile, site)
+    warn_of_changed_code(made)
     board = lines(made, site.runs)
     if json:
         return print_json(
@@ -39,6 +39,6 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
         )
     for line in board:
         eta = f", ETA {format_duration(line.eta_s)}" if line.status == "running" else ""
-        say(f"{line.status:12} {line.share:4.0%}  {title(line.run)}{eta}")
-    say(summary(board))
+        print_line(f"{line.status:12} {line.share:4.0%}  {title(line.run)}{eta}")
+    print_line(summary(board))
     return 0

@@ -12,10 +12,10 @@ from harness.commands.arguments import (
     comma_separated,
     positive_int,
 )
-from harness.commands.output import grid, print_grid, say
-from harness.commands.plan import PlanOptions, plan, price
+from harness.commands.output import print_line, print_table, text_table
+from harness.commands.plan import PlanOptions, plan, print_cost_summary
 from harness.commands.run import run
-from harness.commands.sweep_declaration import _check, composed, declare
+from harness.commands.sweep_declaration import check_sweep, compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cells
 from harness.config.sweeps import (
@@ -72,18 +72,18 @@ def sweep(**arguments: Any) -> int:
     options = SweepOptions(**arguments)
     if options.what is None:
         return list_sweeps()
-    name = _declared(options)
-    return 0 if name is None else execute(name, options, run_sweep)
+    name = _declare_from_options(options)
+    return 0 if name is None else plan_or_run(name, options, run_sweep)
 
 
-def execute(name: str, options: SweepOptions, finish: Callable[[str, str], int]) -> int:
+def plan_or_run(name: str, options: SweepOptions, finish: Callable[[str, str], int]) -> int:
     """Print what the missing runs of a sweep cost, and call `finish(name, profile)`, which executes them.
 
     With `options.plan`, only print the runs.
     """
     if options.plan:
         return plan(names=[name], profile=options.profile)
-    price(PlanOptions(names=[name], profile=options.profile))
+    print_cost_summary(PlanOptions(names=[name], profile=options.profile))
     return finish(name, options.profile)
 
 
@@ -94,20 +94,22 @@ def run_sweep(name: str, profile: str) -> int:
 
 def list_sweeps() -> int:
     """Print the name, recipe and number of cells of each sweep."""
-    made = grid(["sweep", "recipe", "varied"], ["cells", "seeds"])
+    made = text_table(["sweep", "recipe", "varied"], ["cells", "seeds"])
     names = sweep_names()
     for name in names:
         one, _ = read_sweep(declaration(name))
         cells = str(len(declared_cells(name)))
         made.add_row(name, one.recipe or "-", ", ".join(varied(one).values()), cells, str(one.seeds))
     if names:
-        print_grid(made)
+        print_table(made)
     else:
-        say("there are no sweeps yet; `harness sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99` makes one")
+        print_line(
+            "there are no sweeps yet; `harness sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99` makes one"
+        )
     return 0
 
 
-def _declared(options: SweepOptions) -> str | None:
+def _declare_from_options(options: SweepOptions) -> str | None:
     """Return the name of the sweep that the user has described, after writing its declaration.
 
     Return None if the user only wanted a file with the declaration.
@@ -120,10 +122,10 @@ def _declared(options: SweepOptions) -> str | None:
             raise ConfigError(f"{options.what} already says what to compare; leave out {extra}, or name a recipe")
         declared, document = read_sweep(declaration(options.what) if known else Path(options.what))
     else:
-        declared, document = composed(told, options.name)
+        declared, document = compose_sweep(told, options.name)
     if options.write is None:
-        return declare(declared, document, options.profile)
-    _check(declared, document, options.profile)
+        return save_sweep(declared, document, options.profile)
+    check_sweep(declared, document, options.profile)
     write_for_user(options.write, declared.text().encode(), "name another file with --write")
-    say(f"written: {shown(options.write)}; `harness sweep {shown(options.write)}` starts this sweep")
+    print_line(f"written: {shown(options.write)}; `harness sweep {shown(options.write)}` starts this sweep")
     return None

@@ -26,7 +26,7 @@ from harness.core.errors import ConfigError
 from harness.reporting.layouts.sweep_layout import build_sweep_layout
 
 
-def composed(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
+def compose_sweep(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
     """Return the sweep with the given declaration.
 
     By default, it is named after its recipes or encoders, its methods, its dataset and the varied settings; the name
@@ -49,14 +49,14 @@ def composed(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, Swee
     return read_sweep(declaration(name), typed=yaml.safe_dump({"sweep": name, **told}, sort_keys=False))
 
 
-def declare(declared: SweepFile, document: SweepDocument, profile: str) -> str:
+def save_sweep(declared: SweepFile, document: SweepDocument, profile: str) -> str:
     """Write the declaration of a sweep to the sweep's folder, and return the name of the sweep.
 
     If the file of the sweep's method was edited, the sweep continues with the new version.
 
     Raises ConfigError if a setting is wrong, or if there is another sweep with this name.
     """
-    _check(declared, document, profile)
+    check_sweep(declared, document, profile)
     path, methods = declaration(declared.sweep), method_files(declared, document)
     copied = tuple(Path(name).name if is_method(name) else name for name in declared.beside)
     declared = replace(declared, method=declared.method and Path(declared.method).name, beside=copied)
@@ -67,7 +67,7 @@ def declare(declared: SweepFile, document: SweepDocument, profile: str) -> str:
     return declared.sweep
 
 
-def _check(declared: SweepFile, document: SweepDocument, profile: str) -> None:
+def check_sweep(declared: SweepFile, document: SweepDocument, profile: str) -> None:
     """Raise ConfigError if any run of a sweep has a wrong setting, or if its cells cannot be compared."""
     if declared.sweep in names_of("recipes"):  # `harness sweep RECIPE` would from then on mean this sweep
         raise document.error("sweep", f"'{declared.sweep}' is the name of a recipe; choose another name")

@@ -40,8 +40,15 @@ class SweepOptions:
     def declaration(self) -> dict[str, Any]:
         """Return the declaration that the options describe; options that were not given are left out."""
         told: dict[str, Any] = {"recipe": self.what, "evaluate": self.evaluate, "seeds": self.seeds, "data": self.data}
-        told |= {"grid": by_setting("--grid", self.grid), "paired": by_setting("--paired", self.paired)}
-        told |= {"set": {setting: _one(values) for setting, values in by_setting("--set", self.set).items()}}
+        told |= {
+            "grid": parse_setting_values("--grid", self.grid),
+            "paired": parse_setting_values("--paired", self.paired),
+        }
+        told |= {
+            "set": {
+                setting: _unwrap_single(values) for setting, values in parse_setting_values("--set", self.set).items()
+            }
+        }
         told |= {"values": "paper" if self.paper_scale else None, "test": self.test, "method": self.method}
         told["beside"] = list(self.beside)
         return {key: value for key, value in told.items() if value}
@@ -76,21 +83,21 @@ def _setting_and_values(text: str) -> tuple[str, str]:
     return setting, values
 
 
-def by_setting(option: str, told: Sequence[tuple[str, str]]) -> dict[str, Any]:
+def parse_setting_values(option: str, told: Sequence[tuple[str, str]]) -> dict[str, Any]:
     """Return the values that were typed for each setting: a list of values, or a range such as `log:0.01:1:5`."""
     found: dict[str, Any] = {}
     for setting, text in told:
         if setting in found:
             raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
         try:
-            values = [_number(value) for value in yaml.safe_load(f"[{text}]")]
+            values = [_parse_number(value) for value in yaml.safe_load(f"[{text}]")]
         except yaml.YAMLError:
             raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
         found[setting] = text if ":" in text else values
     return found
 
 
-def _number(value: Any) -> Any:
+def _parse_number(value: Any) -> Any:
     """Convert numbers such as 1e-3, which YAML reads as text; return everything else unchanged."""
     try:
         return float(value) if isinstance(value, str) else value
@@ -98,6 +105,6 @@ def _number(value: Any) -> Any:
         return value
 
 
-def _one(values: Any) -> Any:
+def _unwrap_single(values: Any) -> Any:
     """Return the value of an option that takes a single one; several values, or a range, are one list or text."""
     return values[0] if isinstance(values, list) and len(values) == 1 else values

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 
-from harness.commands.output import say
-from harness.commands.planning import all_plans
+from harness.commands.output import print_line
+from harness.commands.planning import plan_all_tables
 from harness.commands.results import open_store, sync_to_mlflow
 from harness.core.errors import masked
 from harness.planning.site import read_site
@@ -23,8 +23,8 @@ def sync_all(rebuild: bool, verify: bool) -> int:
     """Send the records and metrics of all runs to MLflow; repeating the command does no harm."""
     site = read_site()
     store, thorough = open_store(site), rebuild or verify
-    sent, known = sync_to_mlflow(store, site, all_plans(site) if thorough else (), rebuild, verify)
+    sent, known = sync_to_mlflow(store, site, plan_all_tables(site) if thorough else (), rebuild, verify)
     if sent and not thorough:  # only now find the tables of the runs, because planning all tables takes seconds
-        sync_to_mlflow(store, site, all_plans(site), keys=sorted(known))
-    say(f"{len(sent)} of {len(site.runs.keys())} runs sent to {masked(site.tracking_uri)}")
+        sync_to_mlflow(store, site, plan_all_tables(site), keys=sorted(known))
+    print_line(f"{len(sent)} of {len(site.runs.keys())} runs sent to {masked(site.tracking_uri)}")
     return 0

@@ -14,7 +14,7 @@ from argparse import ArgumentParser
 from harness.commands.arguments import (
     positive_int,
 )
-from harness.commands.output import say
+from harness.commands.output import print_line
 from harness.commands.results import open_store
 from harness.core.errors import ConfigError, masked
 from harness.planning.site import Site, read_site
@@ -37,20 +37,20 @@ def ui(port: int) -> int:
     site = read_site()
     is_server = site.tracking_uri.startswith(("http://", "https://"))
     if not is_server:
-        _check_free(port)
-        say("starting MLflow ...")
+        _check_port_is_free(port)
+        print_line("starting MLflow ...")
     try:
         experiment = open_store(site).experiment()
     except StoreError as error:
         raise ConfigError(str(error), "`harness doctor` says how to fix this") from None
     if is_server:
-        say(f"MLflow shows the runs at {masked(runs_page(site.tracking_uri, experiment))}")
+        print_line(f"MLflow shows the runs at {masked(runs_page(site.tracking_uri, experiment))}")
     else:
         _serve(site, port, f"MLflow shows the runs at {runs_page(f'http://{HOST}:{port}', experiment)} until Ctrl-C")
     return 0
 
 
-def _check_free(port: int) -> None:
+def _check_port_is_free(port: int) -> None:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # a port is free as soon as its server has ended
         try:
@@ -72,10 +72,10 @@ def _serve(site: Site, port: int, ready: str) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryFile() as log, subprocess.Popen(command, env=environment, stdout=log, stderr=log) as server:
         try:
-            while server.poll() is None and not _answers(port):
+            while server.poll() is None and not _is_listening(port):
                 time.sleep(0.1)
             if server.poll() is None:
-                say(ready)
+                print_line(ready)
             server.wait()
         except KeyboardInterrupt:
             server.terminate()
@@ -85,6 +85,6 @@ def _serve(site: Site, port: int, ready: str) -> None:
         raise ConfigError(f"MLflow's web interface has ended: {masked(reason)}")
 
 
-def _answers(port: int) -> bool:
+def _is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex((HOST, port)) == 0

@@ -6,7 +6,7 @@ from harness.core.errors import CheckResult, ok, warn
 from harness.tracking.git_commit import current_commit
 
 
-def checkout() -> CheckResult:
+def check_checkout() -> CheckResult:
     """Report the commit that is checked out, and whether any files were changed since."""
     found, plus, _ = current_commit().partition("+")
     if found == "unknown":

@@ -11,59 +11,59 @@ from dataclasses import dataclass
 
 from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
 from harness.core.parallel_map import cores
-from harness.doctor.machine import Question
-from harness.doctor.packages import SETUP
+from harness.doctor.machine import NodeCheckSettings
+from harness.doctor.packages import SETUP_REMEDY
 from harness.planning.gpus import gpus_of, gpus_seen, reported_resources
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.scheduling.capacity import check_fits
 from harness.scheduling.demand import demands
 
-COMMAND = [sys.executable, "-m", "harness.doctor.node_probe"]
-SECONDS = 180.0  # a time limit in seconds, longer than all time limits in node_probe.py together
+PROBE_COMMAND = [sys.executable, "-m", "harness.doctor.node_probe"]
+PROBE_TIMEOUT_S = 180.0  # a time limit in seconds, longer than all time limits in node_probe.py together
 
-Resources = list[dict[str, float]]
+NodeResources = list[dict[str, float]]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Cluster:
+class ClusterReport:
     """The results of the checks of a cluster, and the resources of its nodes.
 
     `resources` is empty if the cluster does not answer.
     """
 
-    resources: Resources
+    resources: NodeResources
     findings: list[CheckResult]
 
 
-def visited(site: Site, question: Question) -> Cluster:
+def check_ray_cluster(site: Site, question: NodeCheckSettings) -> ClusterReport:
     """Check the nodes of a cluster from a separate process, because a connection to Ray may hang for ever."""
     folders = {"HARNESS_HOME": site.home, "HARNESS_DATA": site.data}
     request = pickle.dumps((site.ray_address, folders, question))
-    ran = subprocess.run(COMMAND, input=request, capture_output=True, timeout=SECONDS, check=False)
+    ran = subprocess.run(PROBE_COMMAND, input=request, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)
     if ran.returncode == -signal.SIGALRM:
         found = f"RAY_ADDRESS={site.ray_address}: the port is open, but Ray does not respond"
-        return Cluster(resources=[], findings=[fail("ray", found, "check Ray's head node")])
+        return ClusterReport(resources=[], findings=[fail("ray", found, "check Ray's head node")])
     if ran.returncode:
         last_line = (ran.stderr.decode(errors="replace").strip() or "no output").splitlines()[-1]
         raise ConfigError(f"checking the nodes failed with exit code {ran.returncode}: {last_line}")
-    cluster: Cluster = pickle.loads(ran.stdout)  # noqa: S301  # written by our own process
+    cluster: ClusterReport = pickle.loads(ran.stdout)  # noqa: S301  # written by our own process
     return cluster
 
 
-def alone() -> Cluster:
+def check_local_ray() -> ClusterReport:
     """Check this machine, on which a sweep would start a local Ray cluster."""
     try:
         version = importlib.metadata.version("ray")
     except importlib.metadata.PackageNotFoundError:
-        return Cluster(resources=[], findings=[fail("ray", "Ray is not installed", SETUP)])
+        return ClusterReport(resources=[], findings=[fail("ray", "Ray is not installed", SETUP_REMEDY)])
     seen = gpus_seen()
     has = {"CPU": float(cores()), "GPU": float(len(seen))} | reported_resources(seen)
     found = f"Ray {version}; a sweep starts a local Ray with {has['CPU']:g} CPU and {has['GPU']:g} GPU"
-    return Cluster(resources=[has], findings=[ok("ray", found)])
+    return ClusterReport(resources=[has], findings=[ok("ray", found)])
 
 
-def room(plan: Plan, site: Site, resources: Resources) -> CheckResult:
+def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckResult:
     """Check that every unfinished run fits on the nodes."""
     if not plan.missing:
         return ok("room", "nothing is left to run")

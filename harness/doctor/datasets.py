@@ -13,25 +13,25 @@ from harness.planning.site import Site
 from harness.specs.datasets import STAND_IN
 
 
-def datasets(plan: Plan, counted: Iterable[str], site: Site) -> Iterator[CheckResult]:
+def check_datasets(plan: Plan, counted: Iterable[str], site: Site) -> Iterator[CheckResult]:
     """Check the datasets that unfinished runs need, and the datasets whose images are counted in Table 10."""
     wanted = {run.dataset for run in plan.missing} | set(counted)
     if not wanted:
         yield ok("dataset", "none needed")
     for name in sorted(wanted):
-        yield _looked_at(f"dataset {name}", name, plan, site)
+        yield _check_dataset(f"dataset {name}", name, plan, site)
 
 
-def _looked_at(title: str, name: str, plan: Plan, site: Site) -> CheckResult:
+def _check_dataset(title: str, name: str, plan: Plan, site: Site) -> CheckResult:
     try:
-        return ok(title, _described(name, plan, site))
+        return ok(title, _describe_dataset(name, plan, site))
     except UserError as error:
         if isinstance(error, DataError) and generated(name):
             return ok(title, "generated on first use")
         return failed(title, error, "`harness prepare` lists the datasets")
 
 
-def _described(name: str, plan: Plan, site: Site) -> str:
+def _describe_dataset(name: str, plan: Plan, site: Site) -> str:
     """Describe a prepared dataset; raise DataError or ConfigError, with the remedy, if runs could not use it."""
     manifest = open_dataset(name, site.data).manifest
     lists = {run.spec.image_list for run in plan.missing if run.dataset == name}

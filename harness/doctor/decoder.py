@@ -6,10 +6,10 @@ import importlib.metadata
 import importlib.util
 
 from harness.core.errors import CheckResult, fail, ok, warn
-from harness.doctor.packages import SETUP
+from harness.doctor.packages import SETUP_REMEDY
 
 
-def decoder() -> CheckResult:
+def check_decoder() -> CheckResult:
     """Check that images can be decoded: with FFCV if it can be imported, and otherwise with torchvision."""
     import torch  # noqa: PLC0415  # importing torch takes seconds
     from torchvision.io import decode_jpeg, encode_jpeg  # noqa: PLC0415
@@ -17,9 +17,11 @@ def decoder() -> CheckResult:
     from harness.data.loading.loader import torch_threads_kept  # noqa: PLC0415
 
     if decode_jpeg(encode_jpeg(torch.zeros(3, 8, 8, dtype=torch.uint8))).shape != (3, 8, 8):
-        return fail("images", "torchvision cannot decode a JPEG that it wrote", SETUP)
+        return fail("images", "torchvision cannot decode a JPEG that it wrote", SETUP_REMEDY)
     if importlib.util.find_spec("ffcv") is None:
-        return warn("images", "FFCV is not installed: torchvision decodes instead (same views, but slower)", SETUP)
+        return warn(
+            "images", "FFCV is not installed: torchvision decodes instead (same views, but slower)", SETUP_REMEDY
+        )
     try:
         with torch_threads_kept():
             import harness.data.loading.ffcv_reader  # noqa: F401, PLC0415

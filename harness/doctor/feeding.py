@@ -20,15 +20,15 @@ from harness.planning.machines import assumed_speeds
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 
-MEASURED_S = 2.0
-BATCH = 256
-MOST_IMAGES = 8192  # largest number of images to read for the measurement; 8192 images of ImageNet take about 900 MB
-NAME = "images/s"
+MEASUREMENT_S = 2.0
+BATCH_SIZE = 256
+MAX_IMAGES = 8192  # largest number of images to read for the measurement; 8192 images of ImageNet take about 900 MB
+THROUGHPUT_CHECK = "images/s"
 CROPS = crop_flip((0.08, 1.0), 0.5)  # the measurement leaves out colour operations, because the GPU applies them
 
 
 @dataclass(frozen=True, kw_only=True)
-class Appetite:
+class RequiredThroughput:
     """The speed at which training will need images from a node.
 
     file: the file that contains the images of `dataset` for training, which are cropped to `image_size` pixels.
@@ -45,7 +45,7 @@ class Appetite:
     copied: bool = False
 
 
-def appetite(plan: Plan, site: Site) -> Appetite | None:
+def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     """Return how many images/s the fastest unfinished pretraining needs; None without a prepared JPEG dataset."""
     left = [(run, run.images_s) for run in plan.missing if run.spec.pretrains]
     names = {run.dataset for run, _ in left}
@@ -53,7 +53,7 @@ def appetite(plan: Plan, site: Site) -> Appetite | None:
     files = {one.manifest.dataset: one for one in there if one.manifest.encoding == "jpeg"}
     speeds, planned = assumed_speeds(), plan.scale.machine.assumed_tflops
     found = [
-        Appetite(
+        RequiredThroughput(
             dataset=run.dataset,
             file=str(files[run.dataset].beton(run.spec.image_list)),
             image_size=run.cost.form.image_size,
@@ -68,7 +68,7 @@ def appetite(plan: Plan, site: Site) -> Appetite | None:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Supply:
+class MeasuredThroughput:
     """The speeds that a node reaches: bytes read from storage, and images that the data loader decodes, per second."""
 
     storage_bytes_s: float
@@ -77,17 +77,17 @@ class Supply:
     cores: int
 
 
-def feeding(wanted: Appetite | None) -> Iterator[CheckResult]:
+def check_throughput(wanted: RequiredThroughput | None) -> Iterator[CheckResult]:
     """Check that this machine loads images as fast as its GPUs need them; do nothing without GPUs or JPEG files."""
     import torch  # noqa: PLC0415  # importing torch takes seconds
 
     gpus = torch.cuda.device_count()
     if wanted is not None and gpus:
         taken = wanted.images_s_of.get(torch.cuda.get_device_name(0), wanted.images_s)
-        yield judged(replace(wanted, images_s=taken), gpus, measured(wanted))
+        yield compare_throughput(replace(wanted, images_s=taken), gpus, measure_throughput(wanted))
 
 
-def judged(wanted: Appetite, gpus: int, there: Supply) -> CheckResult:
+def compare_throughput(wanted: RequiredThroughput, gpus: int, there: MeasuredThroughput) -> CheckResult:
     """Compare the number of images per second that the GPUs need with the number that the node can read and decode."""
     images_s = wanted.images_s * gpus
     bytes_s = images_s * there.image_bytes
@@ -97,13 +97,15 @@ def judged(wanted: Appetite, gpus: int, there: Supply) -> CheckResult:
         f"{gpus} GPU{'s' * (gpus != 1)} will need {images_s:,.0f} images/s ({bytes_s / 1e9:.1f} GB/s)"
     )
     if there.decoded_images_s < images_s:
-        return warn(NAME, found, _without_waiting(wanted, gpus, there))
+        return warn(THROUGHPUT_CHECK, found, _decoding_remedy(wanted, gpus, there))
     if there.storage_bytes_s < bytes_s and not wanted.copied:
-        return warn(NAME, found, "set HARNESS_SCRATCH to a folder on the node's own disk; runs then read from there")
-    return ok(NAME, found)
+        return warn(
+            THROUGHPUT_CHECK, found, "set HARNESS_SCRATCH to a folder on the node's own disk; runs then read from there"
+        )
+    return ok(THROUGHPUT_CHECK, found)
 
 
-def _without_waiting(wanted: Appetite, gpus: int, there: Supply) -> str:
+def _decoding_remedy(wanted: RequiredThroughput, gpus: int, there: MeasuredThroughput) -> str:
     """Return advice for GPUs that would wait for images: more CPU cores, or a dataset with smaller images."""
     needed, known = there.cores * wanted.images_s / there.decoded_images_s, costs().photographs
     remedy = f"request {math.ceil(needed)} cores per GPU"
@@ -118,21 +120,21 @@ def _without_waiting(wanted: Appetite, gpus: int, there: Supply) -> str:
     return f"{remedy}, or train on {largest}, which needs {enough[largest]} (docs/imagenet.md)"
 
 
-def measured(wanted: Appetite) -> Supply:
+def measure_throughput(wanted: RequiredThroughput) -> MeasuredThroughput:
     """Measure how fast images are read from storage (not from memory), and how fast all cores decode them."""
     from harness.data.storage.beton import Beton  # noqa: PLC0415  # only needed on nodes with GPUs
 
     file = Path(wanted.file)
     beton = Beton(file)
-    chosen = np.random.default_rng().choice(len(beton), min(len(beton), MOST_IMAGES), replace=False)
+    chosen = np.random.default_rng().choice(len(beton), min(len(beton), MAX_IMAGES), replace=False)
     with file.open("rb") as opened:
         number = opened.fileno()
         # remove the file from the page cache, so that the images are read from storage and not from memory
         os.posix_fadvise(number, 0, 0, os.POSIX_FADV_DONTNEED)
-        read, storage_s = _timed(
+        read, storage_s = _consume_timed(
             parallel_map(lambda one: len(os.pread(number, int(beton.sizes[one]), int(beton.starts[one]))), chosen)
         )
-    return Supply(
+    return MeasuredThroughput(
         storage_bytes_s=sum(read) / storage_s,
         decoded_images_s=_decoded_images_s(wanted, chosen[: len(read)]),
         image_bytes=sum(read) / len(read),
@@ -140,7 +142,7 @@ def measured(wanted: Appetite) -> Supply:
     )
 
 
-def _decoded_images_s(wanted: Appetite, chosen: Integers) -> float:
+def _decoded_images_s(wanted: RequiredThroughput, chosen: Integers) -> float:
     """Measure the speed of the data loader, without its first batch, for which code may have to be compiled."""
     from harness.data.loading.loader import Loader  # noqa: PLC0415  # imports torch
 
@@ -151,18 +153,18 @@ def _decoded_images_s(wanted: Appetite, chosen: Integers) -> float:
             for view in range(2)
         )
 
-    with Loader(Path(wanted.file), BATCH, wanted.image_size, cores()) as loader:
-        batches = loader.batches(np.resize(chosen, MOST_IMAGES + BATCH), drawn)
+    with Loader(Path(wanted.file), BATCH_SIZE, wanted.image_size, cores()) as loader:
+        batches = loader.batches(np.resize(chosen, MAX_IMAGES + BATCH_SIZE), drawn)
         next(batches)
-        seen, seconds = _timed(len(batch.index) for batch in batches)
+        seen, seconds = _consume_timed(len(batch.index) for batch in batches)
     return sum(seen) / seconds
 
 
-def _timed(numbers: Iterable[int]) -> tuple[list[int], float]:
+def _consume_timed(numbers: Iterable[int]) -> tuple[list[int], float]:
     """Read numbers from an iterator for at most MEASURED_S seconds; return these numbers and the elapsed time."""
     began, seen = time.monotonic(), list[int]()
     for number in numbers:
         seen.append(number)
-        if time.monotonic() - began >= MEASURED_S:
+        if time.monotonic() - began >= MEASUREMENT_S:
             break
     return seen, time.monotonic() - began

@@ -12,33 +12,33 @@ from harness.planning.plan import Plan
 from harness.planning.site import Site
 
 # estimated number of files for each run; most runs leave up to 8, but some store features in dozens of files
-FILES = 20
+FILES_PER_RUN = 20
 SPARE_BYTES = 10**9  # space in bytes for everything except runs: the database of MLflow, logs and tables
 RUNS_REMEDY = "free some space (`harness gc` lists what no table needs), or set HARNESS_HOME to another folder"
 DATA_REMEDY = "free some space, or set HARNESS_DATA to another folder"
 
 
-def free_space(plan: Plan, site: Site) -> list[CheckResult]:
+def check_free_space(plan: Plan, site: Site) -> list[CheckResult]:
     """Check for each file system whether it has enough space."""
     home, data = existing_parent(site.home), existing_parent(site.data)
-    found = [_for_runs(plan, home)]
+    found = [_check_space_for_runs(plan, home)]
     if os.stat(home).st_dev != os.stat(data).st_dev:
-        found.append(_for_data(data))
+        found.append(_check_space_for_data(data))
     return found
 
 
-def _for_runs(plan: Plan, folder: Path) -> CheckResult:
+def _check_space_for_runs(plan: Plan, folder: Path) -> CheckResult:
     """Check whether there is enough space for the unfinished runs.
 
     The estimate is for one run at a time; `harness plan --gpus` estimates the disk space for a given cluster.
     """
-    free, files = _free(folder)
+    free, files = _free_bytes_and_files(folder)
     needed = peak_bytes(plan.missing)
     largest = max((run.cost.disk_bytes for run in plan.missing), default=0)
     count = len(plan.missing)
     found = f"HARNESS_HOME has {_gb(free)} free; {count} runs need {_gb(needed)}, the largest {_gb(largest)}"
-    if files is not None and files < FILES * count:
-        return fail("disk", f"{found}; only {files} of {FILES * count} files can be created", RUNS_REMEDY)
+    if files is not None and files < FILES_PER_RUN * count:
+        return fail("disk", f"{found}; only {files} of {FILES_PER_RUN * count} files can be created", RUNS_REMEDY)
     if free < largest + SPARE_BYTES:
         return fail("disk", found, RUNS_REMEDY)
     if free < needed + SPARE_BYTES:
@@ -46,16 +46,16 @@ def _for_runs(plan: Plan, folder: Path) -> CheckResult:
     return ok("disk", found)
 
 
-def _for_data(folder: Path) -> CheckResult:
+def _check_space_for_data(folder: Path) -> CheckResult:
     """Check that at least 1 GB is free for datasets; `harness prepare` checks the exact size before it writes."""
-    free, files = _free(folder)
+    free, files = _free_bytes_and_files(folder)
     found = f"HARNESS_DATA has {_gb(free)} free"
     if free < SPARE_BYTES or files == 0:
         return warn("disk", found, DATA_REMEDY)
     return ok("disk", found)
 
 
-def _free(folder: Path) -> tuple[int, int | None]:
+def _free_bytes_and_files(folder: Path) -> tuple[int, int | None]:
     """Return the number of free bytes, and how many files can still be created (None if there is no limit)."""
     room = os.statvfs(folder)
     return room.f_bavail * room.f_frsize, room.f_favail if room.f_files else None

@@ -10,13 +10,13 @@ from pathlib import Path
 
 from harness.core.errors import CheckResult, fail, first_line, ok, warn
 
-DRIVER = Path("/proc/driver/nvidia/version")
-BUSY = 0.8  # if less than this fraction of a GPU's memory is free, another process is using the GPU
-ASK_SECONDS = 5.0
+DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
+MIN_FREE_FRACTION = 0.8  # if less than this fraction of a GPU's memory is free, another process is using the GPU
+NVIDIA_SMI_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, kw_only=True)
-class Gpu:
+class WorkingGpu:
     """A GPU on which a small test computation has succeeded."""
 
     name: str
@@ -37,7 +37,7 @@ class GpuReport:
 
     driver: str | None
     build: str | None
-    gpus: tuple[Gpu, ...] = ()
+    gpus: tuple[WorkingGpu, ...] = ()
     nccl: str | None = None
     modes: tuple[str, ...] = ()
     problem: str | None = None
@@ -50,24 +50,24 @@ def probe_gpus() -> GpuReport:
 
     from harness.core.devices import compile_problem  # noqa: PLC0415  # imports torch
 
-    driver, build = _driver(), torch.version.cuda
+    driver, build = _driver_version(), torch.version.cuda
     try:
         torch.cuda.init()
-        gpus = tuple(_tried(number) for number in range(torch.cuda.device_count()))
+        gpus = tuple(_probe_gpu(number) for number in range(torch.cuda.device_count()))
     except (RuntimeError, AssertionError) as error:  # torch raises an AssertionError if it was built without CUDA
         return GpuReport(driver=driver, build=build, problem=first_line(error))
     nccl = ".".join(map(str, torch.cuda.nccl.version())) if torch.distributed.is_nccl_available() else None
     kernels = compile_problem(torch.device("cuda", 0)) if gpus else None
-    return GpuReport(driver=driver, build=build, gpus=gpus, nccl=nccl, modes=_modes(), kernels=kernels)
+    return GpuReport(driver=driver, build=build, gpus=gpus, nccl=nccl, modes=_compute_modes(), kernels=kernels)
 
 
-def gpus(machine: str, seen: GpuReport) -> CheckResult:
+def check_gpus(machine: str, seen: GpuReport) -> CheckResult:
     """Return the result of the GPU check.
 
     `machine` is the type of GPU or CPU for which the runs are planned.
     """
     if not seen.gpus:
-        return _without(machine, seen)
+        return _check_without_gpus(machine, seen)
     each = ", ".join(f"{one.name} ({one.memory_bytes / 1e9:.0f} GB)" for one in seen.gpus)
     found = f"{each}; driver {seen.driver}, CUDA {seen.build}, NCCL {seen.nccl}"
     if seen.kernels is not None:
@@ -76,7 +76,7 @@ def gpus(machine: str, seen: GpuReport) -> CheckResult:
         slower = f"{found}; training is slower because kernels cannot be compiled: {seen.kernels}"
         return warn("gpus", slower, COMPILER_REMEDY)
     for number, one in enumerate(seen.gpus):
-        if one.free_bytes < BUSY * one.memory_bytes:
+        if one.free_bytes < MIN_FREE_FRACTION * one.memory_bytes:
             used = f"{found}; GPU {number} has only {one.free_bytes / 1e9:.0f} GB of free memory"
             return warn("gpus", used, "`nvidia-smi` lists the processes that use the rest")
     if any(mode != "Default" for mode in seen.modes):
@@ -87,7 +87,7 @@ def gpus(machine: str, seen: GpuReport) -> CheckResult:
     return ok("gpus", found)
 
 
-def _without(machine: str, seen: GpuReport) -> CheckResult:
+def _check_without_gpus(machine: str, seen: GpuReport) -> CheckResult:
     if seen.driver is not None:
         found = f"driver {seen.driver} is installed, but torch for CUDA {seen.build} cannot use it: {seen.problem}"
         remedy = f"install a driver for CUDA {seen.build}" if seen.build else "`make setup` installs torch with CUDA"
@@ -98,28 +98,30 @@ def _without(machine: str, seen: GpuReport) -> CheckResult:
     return warn("gpus", f"none found, but the profile is planned for {machine} GPUs: runs train on the CPU", remedy)
 
 
-def _tried(number: int) -> Gpu:
+def _probe_gpu(number: int) -> WorkingGpu:
     import torch  # noqa: PLC0415
 
     free, memory = torch.cuda.mem_get_info(number)
     if torch.ones(2, device=f"cuda:{number}").sum().item() != 2:
         raise RuntimeError(f"GPU {number} computed 1 + 1 incorrectly")
-    return Gpu(name=torch.cuda.get_device_name(number), memory_bytes=memory, free_bytes=free)
+    return WorkingGpu(name=torch.cuda.get_device_name(number), memory_bytes=memory, free_bytes=free)
 
 
-def _driver() -> str | None:
+def _driver_version() -> str | None:
     """Return the version of the NVIDIA driver; None if there is no driver, or if this process may not see the GPUs."""
-    if not DRIVER.exists() or os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+    if not DRIVER_VERSION_FILE.exists() or os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
         return None
-    version = re.search(r"\s(\d+\.\d+(\.\d+)?)\s", DRIVER.read_text())
+    version = re.search(r"\s(\d+\.\d+(\.\d+)?)\s", DRIVER_VERSION_FILE.read_text())
     return version.group(1) if version else "unknown"
 
 
-def _modes() -> tuple[str, ...]:
+def _compute_modes() -> tuple[str, ...]:
     """Return the compute modes of the GPUs; empty if nvidia-smi is not installed."""
     command = ["nvidia-smi", "--query-gpu=compute_mode", "--format=csv,noheader"]
     try:
-        printed = subprocess.run(command, capture_output=True, text=True, timeout=ASK_SECONDS, check=True).stdout
+        printed = subprocess.run(
+            command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True
+        ).stdout
     except (OSError, subprocess.SubprocessError):
         return ()
     return tuple(sorted({line.strip() for line in printed.splitlines() if line.strip()}))

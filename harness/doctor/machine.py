@@ -8,17 +8,17 @@ from pathlib import Path
 
 from harness.core.errors import CheckResult
 from harness.doctor import feeding
-from harness.doctor.feeding import Appetite
-from harness.doctor.gpus import gpus, probe_gpus
-from harness.doctor.memory import memory, shared_memory
-from harness.doctor.open_files import open_files
-from harness.doctor.packages import SETUP, node_versions
-from harness.doctor.runner import Check, examine
-from harness.doctor.storage import STORAGE_REMEDY, Meeting, keeps, visit
+from harness.doctor.feeding import RequiredThroughput
+from harness.doctor.gpus import check_gpus, probe_gpus
+from harness.doctor.memory import check_memory, check_shared_memory
+from harness.doctor.open_files import check_open_files
+from harness.doctor.packages import SETUP_REMEDY, check_node_versions
+from harness.doctor.runner import Check, run_checks
+from harness.doctor.storage import STORAGE_REMEDY, FolderProbe, check_local_folder, check_probed_folder
 
 
 @dataclass(frozen=True, kw_only=True)
-class Question:
+class NodeCheckSettings:
     """The settings that the checks of a machine use.
 
     machine: the type of GPU or CPU for which the runs are planned.
@@ -28,30 +28,32 @@ class Question:
 
     machine: str
     scratch: Path | None
-    appetite: Appetite | None = None
+    appetite: RequiredThroughput | None = None
 
 
-def on_node(
-    question: Question, meetings: list[Meeting], expected: dict[str, str], node: str, visitor: str
+def check_node(
+    question: NodeCheckSettings, meetings: list[FolderProbe], expected: dict[str, str], node: str, visitor: str
 ) -> list[CheckResult]:
     """Run all checks on this node of a cluster.
 
     `expected` has the package versions of the process that starts the sweep.
     """
-    shared = [Check(one.name, partial(visit, one, visitor), STORAGE_REMEDY) for one in meetings]
-    fed = Check(feeding.NAME, partial(feeding.feeding, question.appetite), STORAGE_REMEDY)
-    alike = Check("versions", partial(node_versions, expected), SETUP)
-    return [replace(one, node=node) for one in examine([*shared, *own_checks(question, cluster=True), fed, alike])]
+    shared = [Check(one.name, partial(check_probed_folder, one, visitor), STORAGE_REMEDY) for one in meetings]
+    fed = Check(feeding.THROUGHPUT_CHECK, partial(feeding.check_throughput, question.appetite), STORAGE_REMEDY)
+    alike = Check("versions", partial(check_node_versions, expected), SETUP_REMEDY)
+    return [replace(one, node=node) for one in run_checks([*shared, *local_checks(question, cluster=True), fed, alike])]
 
 
-def own_checks(question: Question, cluster: bool) -> list[Check]:
+def local_checks(question: NodeCheckSettings, cluster: bool) -> list[Check]:
     """Return the checks that do not depend on other machines."""
     checks = [
-        Check("open files", partial(open_files, cluster), "check the limit with `ulimit -n`"),
-        Check("shared memory", shared_memory, "check whether `df /dev/shm` responds"),
-        Check("memory", memory, "check the memory with `free`"),
-        Check("gpus", lambda: gpus(question.machine, probe_gpus()), "check whether `nvidia-smi` responds"),
+        Check("open files", partial(check_open_files, cluster), "check the limit with `ulimit -n`"),
+        Check("shared memory", check_shared_memory, "check whether `df /dev/shm` responds"),
+        Check("memory", check_memory, "check the memory with `free`"),
+        Check("gpus", lambda: check_gpus(question.machine, probe_gpus()), "check whether `nvidia-smi` responds"),
     ]
     if question.scratch is not None:
-        checks.append(Check("HARNESS_SCRATCH", partial(keeps, "HARNESS_SCRATCH", question.scratch), STORAGE_REMEDY))
+        checks.append(
+            Check("HARNESS_SCRATCH", partial(check_local_folder, "HARNESS_SCRATCH", question.scratch), STORAGE_REMEDY)
+        )
     return checks

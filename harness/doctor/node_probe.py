@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import Any
 
 from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
-from harness.doctor.cluster import Cluster
-from harness.doctor.machine import Question, on_node
+from harness.doctor.cluster import ClusterReport
+from harness.doctor.machine import NodeCheckSettings, check_node
 from harness.doctor.runner import run_in_thread
-from harness.doctor.storage import STORAGE_REMEDY, Meeting, answer, meeting, unwritable
+from harness.doctor.storage import STORAGE_REMEDY, FolderProbe, open_folder_probe, reply_path, unwritable_result
 from harness.scheduling.nodes import resources
 
 # harness.scheduling.ray_cluster sets environment variables that Ray reads when it is imported
@@ -35,13 +35,13 @@ from harness.scheduling.versions import versions
 import ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-CONNECT_SECONDS = 30
-STORAGE_SECONDS = 15.0
-GPU_SECONDS = 40.0  # seconds in which a worker must start and report the memory of its GPUs
-NODE_SECONDS = 90.0  # seconds in which a worker must start and run its checks
+CONNECT_TIMEOUT_S = 30
+STORAGE_TIMEOUT_S = 15.0
+GPU_TIMEOUT_S = 40.0  # seconds in which a worker must start and report the memory of its GPUs
+NODE_TIMEOUT_S = 90.0  # seconds in which a worker must start and run its checks
 ADDRESS_REMEDY = "start the cluster, or unset RAY_ADDRESS to use a local Ray; `ray status` on its head node shows more"
 
-Answers = dict[str, list[CheckResult]]  # the results of the checks, for each node that answered
+ResultsByNode = dict[str, list[CheckResult]]  # the results of the checks, for each node that answered
 
 
 def main() -> None:
@@ -51,21 +51,23 @@ def main() -> None:
     address, folders, question = pickle.load(sys.stdin.buffer)  # noqa: S301  # written by our own process
     has: list[dict[str, float]] = []
     findings: list[CheckResult] = []
-    signal.alarm(CONNECT_SECONDS)  # after this time, the system kills this process if Ray does not answer
+    signal.alarm(CONNECT_TIMEOUT_S)  # after this time, the system kills this process if Ray does not answer
     try:
         with joined(address):
             signal.alarm(0)
             nodes = ray.nodes()
-            has = resources(GPU_SECONDS)
-            findings.append(_cluster(address, nodes))
-            findings += _by_name(_visited(_named([node for node in nodes if node["Alive"]]), question, folders))
+            has = resources(GPU_TIMEOUT_S)
+            findings.append(_check_cluster_size(address, nodes))
+            findings += _group_by_check(
+                _check_nodes(_node_ids_by_name([node for node in nodes if node["Alive"]]), question, folders)
+            )
     except ConfigError as error:
         findings.append(failed("ray", error, ADDRESS_REMEDY))
     with out:
-        pickle.dump(Cluster(resources=has, findings=findings), out)
+        pickle.dump(ClusterReport(resources=has, findings=findings), out)
 
 
-def _cluster(address: str, nodes: list[dict[str, Any]]) -> CheckResult:
+def _check_cluster_size(address: str, nodes: list[dict[str, Any]]) -> CheckResult:
     """Report the size of the cluster, and the machines that have left it."""
     alive = [node for node in nodes if node["Alive"]]
     has = {name: sum(node["Resources"].get(name, 0) for node in alive) for name in ("CPU", "GPU")}
@@ -77,7 +79,7 @@ def _cluster(address: str, nodes: list[dict[str, Any]]) -> CheckResult:
     return ok("ray", found)
 
 
-def _named(nodes: list[dict[str, Any]]) -> dict[str, str]:
+def _node_ids_by_name(nodes: list[dict[str, Any]]) -> dict[str, str]:
     """Map host names to node ids; if a host has several nodes, a part of the node's id is added to its name."""
     hosts = Counter(node["NodeManagerHostname"] for node in nodes)
     return {
@@ -86,52 +88,55 @@ def _named(nodes: list[dict[str, Any]]) -> dict[str, str]:
     }
 
 
-def _by_name(findings: Iterable[CheckResult]) -> list[CheckResult]:
+def _group_by_check(findings: Iterable[CheckResult]) -> list[CheckResult]:
     """Sort the results of all nodes so that results of the same check come one after the other."""
     told = list(findings)
     names = list(dict.fromkeys(one.name for one in told))
     return sorted(told, key=lambda one: names.index(one.name))
 
 
-def _visited(nodes: dict[str, str], question: Question, folders: dict[str, Path]) -> Iterator[CheckResult]:
+def _check_nodes(nodes: dict[str, str], question: NodeCheckSettings, folders: dict[str, Path]) -> Iterator[CheckResult]:
     with ExitStack() as places:
-        opened = {name: run_in_thread(partial(places.enter_context, meeting(name, at))) for name, at in folders.items()}
-        meetings: list[Meeting] = []
+        opened = {
+            name: run_in_thread(partial(places.enter_context, open_folder_probe(name, at)))
+            for name, at in folders.items()
+        }
+        meetings: list[FolderProbe] = []
         for name, future in opened.items():
-            found = _opened(name, folders[name], future)
-            if isinstance(found, Meeting):
+            found = _await_probe(name, folders[name], future)
+            if isinstance(found, FolderProbe):
                 meetings.append(found)
             else:
                 yield found
-        answers = yield from _answers(nodes, question, meetings)
+        answers = yield from _run_on_nodes(nodes, question, meetings)
         for place in meetings:
-            yield from _met(place, answers, nodes)
+            yield from _check_replies(place, answers, nodes)
 
 
-def _opened(name: str, folder: Path, future: Future[Meeting]) -> Meeting | CheckResult:
+def _await_probe(name: str, folder: Path, future: Future[FolderProbe]) -> FolderProbe | CheckResult:
     try:
-        return future.result(STORAGE_SECONDS)
+        return future.result(STORAGE_TIMEOUT_S)
     except TimeoutError:
-        return fail(name, f"{folder} did not answer here within {STORAGE_SECONDS:g} s", STORAGE_REMEDY)
+        return fail(name, f"{folder} did not answer here within {STORAGE_TIMEOUT_S:g} s", STORAGE_REMEDY)
     except OSError as error:
-        return unwritable(name, folder, error)
+        return unwritable_result(name, folder, error)
 
 
-def _answers(
-    nodes: dict[str, str], question: Question, meetings: list[Meeting]
-) -> Generator[CheckResult, None, Answers]:
+def _run_on_nodes(
+    nodes: dict[str, str], question: NodeCheckSettings, meetings: list[FolderProbe]
+) -> Generator[CheckResult, None, ResultsByNode]:
     """Check all nodes at the same time and yield the results, with a failed check for each node that does not answer.
 
     Return the results of the nodes that have answered, by the name of the node.
     """
     # With max_calls=1, the worker process ends after the task, and so frees its GPU memory.
-    task = ray.remote(num_cpus=0, max_retries=0, max_calls=1)(on_node)
+    task = ray.remote(num_cpus=0, max_retries=0, max_calls=1)(check_node)
     node_of, ours = {}, versions()
     for node, number in nodes.items():
         there = NodeAffinitySchedulingStrategy(number, soft=False)
         node_of[task.options(scheduling_strategy=there).remote(question, meetings, ours, node, number)] = node
-    ready, late = ray.wait(list(node_of), num_returns=len(node_of), timeout=NODE_SECONDS)
-    answers: Answers = {}
+    ready, late = ray.wait(list(node_of), num_returns=len(node_of), timeout=NODE_TIMEOUT_S)
+    answers: ResultsByNode = {}
     for reference in ready:
         node = node_of[reference]
         try:
@@ -143,18 +148,18 @@ def _answers(
             yield replace(fail("node", f"the check could not run there: {last_line}", remedy), node=node)
     for reference in late:
         ray.cancel(reference, force=True)
-        found = f"did not answer within {NODE_SECONDS:g} s"
+        found = f"did not answer within {NODE_TIMEOUT_S:g} s"
         yield replace(fail("node", found, "check the load and Ray's logs on that node"), node=node_of[reference])
     return answers
 
 
-def _met(place: Meeting, answers: Answers, nodes: dict[str, str]) -> Iterator[CheckResult]:
+def _check_replies(place: FolderProbe, answers: ResultsByNode, nodes: dict[str, str]) -> Iterator[CheckResult]:
     """Check that this machine can read what nodes wrote to a folder, and that no two nodes created the same file."""
     firsts = []
     for node, findings in answers.items():
         if any(found.name == place.name and found.state == "fail" for found in findings):
             continue  # this problem is already reported
-        path = answer(place, nodes[node])
+        path = reply_path(place, nodes[node])
         try:
             written = json.loads(path.read_text())
         except (OSError, ValueError) as error:

@@ -14,11 +14,11 @@ from harness.config.declarations import project_root
 from harness.core.errors import CheckResult, fail, ok, warn
 
 DISTRIBUTION = "byol-table-harness"
-SETUP = "`make setup` installs the locked versions"
-NAMED = 8  # the number of packages that are listed by name; all others are only counted
+SETUP_REMEDY = "`make setup` installs the locked versions"
+MAX_NAMED_PACKAGES = 8  # the number of packages that are listed by name; all others are only counted
 
 
-def node_versions(expected: dict[str, str]) -> CheckResult:
+def check_node_versions(expected: dict[str, str]) -> CheckResult:
     """Compare the package versions of this process with those of the process that starts the sweep."""
     from harness.scheduling.versions import (
         SAME_VERSIONS,  # noqa: PLC0415  # imports Ray
@@ -32,7 +32,7 @@ def node_versions(expected: dict[str, str]) -> CheckResult:
     return ok("versions", ", ".join(f"{name} {version}" for name, version in own.items()))
 
 
-def python_version() -> CheckResult:
+def check_python_version() -> CheckResult:
     """Check whether the project supports this version of Python."""
     wanted = importlib.metadata.metadata(DISTRIBUTION)["Requires-Python"]
     found = platform.python_version()
@@ -42,29 +42,29 @@ def python_version() -> CheckResult:
     return ok("python", found)
 
 
-def packages() -> CheckResult:
+def check_packages() -> CheckResult:
     """Compare the installed packages with requirements.lock, except FFCV, which is optional and checked separately."""
     lock = project_root() / "requirements.lock"
     if not lock.exists():
         found = "not compared with requirements.lock, which is not part of the installed package"
         return warn("packages", found, "run this command in a checkout to compare them")
-    pinned = locked(lock)
-    differing = [said for name, pin in pinned.items() if name != "ffcv" and (said := _difference(name, pin))]
+    pinned = read_lock_file(lock)
+    differing = [said for name, pin in pinned.items() if name != "ffcv" and (said := _describe_difference(name, pin))]
     if not differing:
         return ok("packages", f"{len(pinned)} match requirements.lock")
-    more = f" and {len(differing) - NAMED} more" if len(differing) > NAMED else ""
-    found = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {', '.join(differing[:NAMED])}{more}"
-    return warn("packages", found, SETUP)
+    more = f" and {len(differing) - MAX_NAMED_PACKAGES} more" if len(differing) > MAX_NAMED_PACKAGES else ""
+    found = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {', '.join(differing[:MAX_NAMED_PACKAGES])}{more}"
+    return warn("packages", found, SETUP_REMEDY)
 
 
-def locked(lock: Path) -> dict[str, SpecifierSet]:
+def read_lock_file(lock: Path) -> dict[str, SpecifierSet]:
     """Return the package versions in the lock file that apply to this platform."""
     lines = (line for line in lock.read_text().splitlines() if line[:1].isalnum())
     wanted = [Requirement(line.rstrip(" \\")) for line in lines]
     return {one.name: one.specifier for one in wanted if one.marker is None or one.marker.evaluate()}
 
 
-def _difference(name: str, pin: SpecifierSet) -> str:
+def _describe_difference(name: str, pin: SpecifierSet) -> str:
     try:
         found = importlib.metadata.version(name)
     except importlib.metadata.PackageNotFoundError:

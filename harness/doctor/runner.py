@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from harness.core.errors import CheckResult, UserError, fail, failed
 
-SECONDS = 60.0  # time limit in seconds; importing torch, FFCV or MLflow from a busy disk may take half of it
+CHECK_TIMEOUT_S = 60.0  # time limit in seconds; importing torch, FFCV or MLflow from a busy disk may take half of it
 Result = TypeVar("Result")
 
 
@@ -23,7 +23,7 @@ class Check:
     name: str
     look: Callable[[], CheckResult | Iterable[CheckResult]]
     remedy: str
-    seconds: float = SECONDS
+    seconds: float = CHECK_TIMEOUT_S
 
 
 def run_in_thread(call: Callable[[], Result]) -> Future[Result]:
@@ -40,13 +40,13 @@ def run_in_thread(call: Callable[[], Result]) -> Future[Result]:
     return future
 
 
-def examine(checks: Iterable[Check]) -> Iterator[CheckResult]:
+def run_checks(checks: Iterable[Check]) -> Iterator[CheckResult]:
     """Run all checks in parallel and yield their results in order.
 
     A check that raises an error or takes too long has failed.
     """
     began = time.monotonic()
-    looking = [(check, run_in_thread(partial(_all, check.look))) for check in checks]
+    looking = [(check, run_in_thread(partial(_as_list, check.look))) for check in checks]
     for check, future in looking:
         try:
             yield from future.result(max(0.0, began + check.seconds - time.monotonic()))
@@ -54,15 +54,15 @@ def examine(checks: Iterable[Check]) -> Iterator[CheckResult]:
             yield failed(check.name, error, check.remedy)
         except Exception as error:
             late = isinstance(error, TimeoutError) and not future.done()
-            problem = f"did not answer within {check.seconds:g} s" if late else _reason(error)
+            problem = f"did not answer within {check.seconds:g} s" if late else _describe_error(error)
             yield fail(check.name, problem, check.remedy)
 
 
-def _all(look: Callable[[], CheckResult | Iterable[CheckResult]]) -> list[CheckResult]:
+def _as_list(look: Callable[[], CheckResult | Iterable[CheckResult]]) -> list[CheckResult]:
     found = look()
     return [found] if isinstance(found, CheckResult) else list(found)
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Return the type and the message of an error in one line."""
     return " ".join([f"{type(error).__name__}:", *str(error).split()]).removesuffix(":")

@@ -21,15 +21,17 @@ from pathlib import Path
 from harness.core.errors import CheckResult, fail, ok, warn
 from harness.core.file_io import link_once, write_json
 
-ROUNDS = 5  # how many times a small file is written and read
-SLOW_SECONDS = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s
-SKEW_SECONDS = 2.0  # largest accepted difference in seconds between the clock of the storage and the clock of the node
+SMALL_FILE_WRITES = 5  # how many times a small file is written and read
+SLOW_WRITE_S = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s
+MAX_CLOCK_SKEW_S = (
+    2.0  # largest accepted difference in seconds between the clock of the storage and the clock of the node
+)
 STORAGE_REMEDY = "check with `stat` whether the storage of the folder responds"
-WORD, FIRST = "word.json", "first"
+TOKEN_FILE, CONTESTED_FILE = "word.json", "first"
 
 
 @dataclass(frozen=True, kw_only=True)
-class Meeting:
+class FolderProbe:
     """A hidden folder `path` in which this process and the nodes exchange files, to test the folder that contains it.
 
     This process first writes a file that contains `word`, which every node must be able to read.
@@ -47,7 +49,7 @@ def existing_parent(folder: Path) -> Path:
 
 
 @contextmanager
-def meeting(name: str, folder: Path) -> Iterator[Meeting]:
+def open_folder_probe(name: str, folder: Path) -> Iterator[FolderProbe]:
     """Create a hidden folder for the duration of a `with` block; raise OSError if it is not writable.
 
     `name` is the name of the setting that contains the folder, such as HARNESS_HOME.
@@ -56,63 +58,69 @@ def meeting(name: str, folder: Path) -> Iterator[Meeting]:
     path = existing_parent(folder) / f".doctor-{word}"
     path.mkdir()
     try:
-        write_json(path / WORD, word)
-        yield Meeting(name=name, folder=folder, path=path, word=word)
+        write_json(path / TOKEN_FILE, word)
+        yield FolderProbe(name=name, folder=folder, path=path, word=word)
     finally:
         shutil.rmtree(path)
 
 
-def unwritable(name: str, folder: Path, error: OSError) -> CheckResult:
+def unwritable_result(name: str, folder: Path, error: OSError) -> CheckResult:
     """Return the result of the checks for a folder to which this process cannot write."""
     remedy = f"set {name} to another folder, or make this one writable"
     return fail(name, f"{folder} cannot be written ({error.strerror or error})", remedy)
 
 
-def visit(place: Meeting, visitor: str) -> CheckResult:
+def check_probed_folder(place: FolderProbe, visitor: str) -> CheckResult:
     """Test a folder from a node: read the driver's file, write files as runs do, and write a file for the driver."""
     name, folder = place.name, place.folder
     try:
-        word = (place.path / WORD).read_text()
+        word = (place.path / TOKEN_FILE).read_text()
     except OSError as error:
         found = f"{folder} is not shared: a file that the driver wrote is missing here ({error.strerror})"
         return fail(name, found, f"mount shared storage at {folder} on every node, or set {name} to another folder")
     if place.word not in word:
         return fail(name, f"{folder} returns other data than was written: {word[:80]!r}", "check the file system")
     try:
-        seconds = statistics.median(_round(place.path, f"{visitor}-{number}") for number in range(ROUNDS))
-        skew = _skew(place.path)
-        exclusive = _take(place.path / f"{visitor}-own") and not _take(place.path / f"{visitor}-own")
-        undecided = _undecided(place.path / f"{visitor}-runs") if name == "HARNESS_HOME" else ""
-        write_json(answer(place, visitor), {"word": place.word, "first": _take(place.path / FIRST)})
+        seconds = statistics.median(
+            _time_small_write(place.path, f"{visitor}-{number}") for number in range(SMALL_FILE_WRITES)
+        )
+        skew = _clock_skew_s(place.path)
+        exclusive = _create_exclusively(place.path / f"{visitor}-own") and not _create_exclusively(
+            place.path / f"{visitor}-own"
+        )
+        undecided = _exclusivity_problem(place.path / f"{visitor}-runs") if name == "HARNESS_HOME" else ""
+        write_json(
+            reply_path(place, visitor), {"word": place.word, "first": _create_exclusively(place.path / CONTESTED_FILE)}
+        )
     except OSError as error:
-        return unwritable(name, folder, error)
+        return unwritable_result(name, folder, error)
     if undecided:
         remedy = "use a POSIX file system, such as NFS, Lustre or CephFS, or two sweeps could work on the same run"
         return fail(name, f"{folder}: {undecided}", remedy)
-    return _judged(place, seconds, skew, exclusive)
+    return _judge_folder(place, seconds, skew, exclusive)
 
 
-def answer(place: Meeting, visitor: str) -> Path:
+def reply_path(place: FolderProbe, visitor: str) -> Path:
     """Return the path of the file that a node writes for the driver."""
     return place.path / f"{visitor}.json"
 
 
-def _judged(place: Meeting, seconds: float, skew: float, exclusive: bool) -> CheckResult:
+def _judge_folder(place: FolderProbe, seconds: float, skew: float, exclusive: bool) -> CheckResult:
     name = place.name
     later = "" if place.folder.exists() else " (will be created)"
     found = f"{place.folder}{later}: {seconds * 1000:.0f} ms per small file"
     if not exclusive:
         remedy = "mount it so that O_EXCL works (NFS version 3 or later), or two sweeps could execute the same run"
         return fail(name, f"{found}; a file could be created twice", remedy)
-    if abs(skew) > SKEW_SECONDS:
+    if abs(skew) > MAX_CLOCK_SKEW_S:
         remedy = "synchronize the clocks with NTP; times in records and MLflow come from the node's clock"
         return warn(name, f"{found}; its clock is {abs(skew):.0f} s {'ahead' if skew > 0 else 'behind'}", remedy)
-    if seconds > SLOW_SECONDS:
+    if seconds > SLOW_WRITE_S:
         return warn(name, f"{found}, which delays leases and records", "use storage that is faster with small files")
     return ok(name, found)
 
 
-def _round(folder: Path, name: str) -> float:
+def _time_small_write(folder: Path, name: str) -> float:
     """Return the mean time in seconds to write a small file atomically with fsync, measured by writing it twice.
 
     Raises OSError if the file still has its old content after the second time.
@@ -125,14 +133,14 @@ def _round(folder: Path, name: str) -> float:
     return (time.monotonic() - began) / 2
 
 
-def _take(path: Path) -> bool:
+def _create_exclusively(path: Path) -> bool:
     with suppress(FileExistsError):
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644))
         return True
     return False
 
 
-def _undecided(folder: Path) -> str:
+def _exclusivity_problem(folder: Path) -> str:
     """Return why two processes could work on the same run; empty if the file system prevents this."""
     for name in ("one", "two"):
         (folder / name).mkdir(parents=True)
@@ -148,7 +156,7 @@ def _undecided(folder: Path) -> str:
     return ""
 
 
-def _skew(folder: Path) -> float:
+def _clock_skew_s(folder: Path) -> float:
     """Return by how many seconds the clock of the storage is ahead of the clock of this machine.
 
     If the clocks differ by less than the duration of the measurement, the result is 0.
@@ -169,10 +177,10 @@ def storage_time(folder: Path) -> float:
         probe.unlink()
 
 
-def keeps(name: str, folder: Path) -> CheckResult:
+def check_local_folder(name: str, folder: Path) -> CheckResult:
     """Check that files are stored correctly in a folder that only this machine uses."""
     try:
-        with meeting(name, folder) as place:
-            return visit(place, "own")
+        with open_folder_probe(name, folder) as place:
+            return check_probed_folder(place, "own")
     except OSError as error:
-        return unwritable(name, folder, error)
+        return unwritable_result(name, folder, error)

@@ -19,7 +19,7 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
     """Return a function that runs `harness doctor` with given findings, and returns its exit code and output lines."""
 
     def tell(findings: Iterable[CheckResult]) -> tuple[int, list[str]]:
-        monkeypatch.setattr(subject, "_findings", lambda *_: iter(findings))
+        monkeypatch.setattr(subject, "_run_all_checks", lambda *_: iter(findings))
         code = subject.doctor([], "laptop", None, [], json=False)
         return code, capsys.readouterr().out.splitlines()
 
@@ -71,7 +71,7 @@ def test_storage_that_does_not_respond_at_the_start(
     """Check that a mount that does not respond while paths are resolved is reported as a failure after the timeout."""
     never = threading.Event()
     monkeypatch.setattr(subject, "read_site", never.wait)
-    monkeypatch.setattr(subject, "SECONDS", 0.2)
+    monkeypatch.setattr(subject, "CHECK_TIMEOUT_S", 0.2)
     assert subject.doctor(["5b"], "laptop", None, None, json=False) == 1
     assert "HARNESS_HOME or HARNESS_DATA did not answer within 0.2 s" in capsys.readouterr().out
     never.set()

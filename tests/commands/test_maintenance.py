@@ -121,7 +121,7 @@ def test_results_to_an_unwritable_folder(
     elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that a results file that cannot be written gives one line and exit code 2."""
-    monkeypatch.setattr("harness.commands.export_results.all_plans", lambda _site: [])  # planning takes seconds
+    monkeypatch.setattr("harness.commands.export_results.plan_all_tables", lambda _site: [])  # planning takes seconds
     (elsewhere / "file").touch()
     assert main(["export-results", "file/results.json"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
@@ -135,6 +135,6 @@ def test_sync_plans_the_tables_only_to_name_new_runs(
     assert main(["sync"]) == 0
     found = store_at(f"sqlite:///{runs.path.parent / 'mlflow.db'}").find(runs.keys())
     assert [run.labels[NAME] for run in found.values() if "table.5b" in run.labels] == ["table5b/byol/seed0/pretrain"]
-    monkeypatch.setattr("harness.commands.sync.all_plans", lambda _: pytest.fail("the tables were planned"))
+    monkeypatch.setattr("harness.commands.sync.plan_all_tables", lambda _: pytest.fail("the tables were planned"))
     assert main(["sync"]) == 0
     assert [line.split(" runs sent")[0] for line in capsys.readouterr().out.splitlines()] == ["2 of 2", "0 of 2"]

@@ -13,7 +13,7 @@ from harness.cli import main
 from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.doctor.cluster import room
+from harness.doctor.cluster import check_runs_fit
 from harness.planning.cost_model import Scale
 from harness.planning.gpus import GPU_MEMORY, NO_BFLOAT16
 from harness.planning.machines import machine_named
@@ -184,7 +184,7 @@ def test_plan_doctor_and_sweep_refuse_alike(
     refused = capsys.readouterr().err
     site = Site(home=home, data=home, tracking_uri="")
     plan = make_plan([expand("5b", "imagenet")], site.runs, Scale(machine_named(gpu, "here")))
-    found = room(plan, site, nodes)
+    found = check_runs_fit(plan, site, nodes)
     with pytest.raises(ConfigError, match=reason) as error:
         sweep.sweep(plan, site, pytest.fail)
     assert (found.state, found.found) == ("fail", str(error.value))

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.commands.addresses import addressed_cell, addressed_run
-from harness.commands.selection import Request, chosen_cells, expansions_of, parse_request
+from harness.commands.addresses import resolve_cell, resolve_run_key
+from harness.commands.selection import TableSelection, expand_tables, filter_cells, parse_table_names
 from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
@@ -29,13 +29,13 @@ from harness.tracking.record import Record, Runs
 )
 def test_names_select_tables_and_figures(names: list[str], tables: list[str], figures: list[str]) -> None:
     """Check that names on the command line select each table and figure only once, in the order of the names."""
-    assert parse_request(names) == Request(tuple(tables), tuple(figures))
+    assert parse_table_names(names) == TableSelection(tuple(tables), tuple(figures))
 
 
 @pytest.mark.parametrize("names", [[], ["tables"], ["5b", "tables"]])
 def test_which_requests_select_everything(names: list[str]) -> None:
     """Check that `tables`, or no name at all, selects all tables and figures, so that the HTML page is written too."""
-    request = parse_request(names)
+    request = parse_table_names(names)
     assert request.everything
     assert sorted(request.tables) == sorted(table_layout_ids())
     assert list(request.figures) == figure_ids()
@@ -43,7 +43,7 @@ def test_which_requests_select_everything(names: list[str]) -> None:
 
 def test_a_figure_runs_only_its_own_cells() -> None:
     """Check that a request for a figure runs only the cells that the figure shows, not a whole table."""
-    (expansion,) = expansions_of(parse_request(["figureraft4"]), "laptop", None)
+    (expansion,) = expand_tables(parse_table_names(["figureraft4"]), "laptop", None)
     assert expansion.table == "raft1"
     assert set(expansion.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
     assert {member.cell for member in expansion.members} == set(expansion.cells)
@@ -51,18 +51,18 @@ def test_a_figure_runs_only_its_own_cells() -> None:
 
 def test_a_table_requested_with_its_figure_is_run_completely() -> None:
     """Check that a table that is requested together with one of its figures is run completely."""
-    (alone,) = expansions_of(parse_request(["16"]), "laptop", 1)
-    assert expansions_of(parse_request(["figure3a", "16"]), "laptop", 1) == [alone]
+    (alone,) = expand_tables(parse_table_names(["16"]), "laptop", 1)
+    assert expand_tables(parse_table_names(["figure3a", "16"]), "laptop", 1) == [alone]
 
 
 def test_tables_without_runs() -> None:
     """Check that tables that only count images or quote numbers have no runs, and no cells to select."""
     assert "6" not in table_ids()
-    assert expansions_of(parse_request(["6", "10"]), "laptop", None) == []
+    assert expand_tables(parse_table_names(["6", "10"]), "laptop", None) == []
     with pytest.raises(
         ConfigError, match="no runs are declared for the requested names, so there are no cells to choose from"
     ):
-        chosen_cells([], ["flip_prob"])
+        filter_cells([], ["flip_prob"])
 
 
 @pytest.mark.parametrize(
@@ -76,8 +76,8 @@ def test_tables_without_runs() -> None:
 )
 def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[str, list[str]]) -> None:
     """Check that --cell accepts several names and patterns for several tables, and drops tables without a match."""
-    tables = expansions_of(parse_request(["2a", "8"]), "laptop", 1)
-    found = chosen_cells(tables, patterns)
+    tables = expand_tables(parse_table_names(["2a", "8"]), "laptop", 1)
+    found = filter_cells(tables, patterns)
     assert {one.table: list(one.cells) for one in found} == left
     assert all({member.cell for member in one.members} == set(one.cells) for one in found)
 
@@ -86,14 +86,14 @@ def test_how_a_run_can_be_named(runs: Runs, write: Callable[..., Record]) -> Non
     """Check that a run can be named by its key, the beginning of its key, or its cell and seed."""
     members = expand("5b", "laptop", cell="byol").members
     keys = [write(member.subject, "done").key for member in members]
-    assert addressed_run("table5b:byol", "laptop", runs) == addressed_run("5b:byol:0", "laptop", runs) == keys[0]
-    assert [addressed_run(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
+    assert resolve_run_key("table5b:byol", "laptop", runs) == resolve_run_key("5b:byol:0", "laptop", runs) == keys[0]
+    assert [resolve_run_key(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
     for seed in (4, 10**9):
-        assert [member.seed for member in addressed_cell(f"5b:byol:{seed}", "laptop").members] == [seed], (
+        assert [member.seed for member in resolve_cell(f"5b:byol:{seed}", "laptop").members] == [seed], (
             "seeds beyond the declared ones must be found"
         )
     for key in keys:
-        assert addressed_run(key, "laptop", runs) == addressed_run(key[:8], "laptop", runs) == key
+        assert resolve_run_key(key, "laptop", runs) == resolve_run_key(key[:8], "laptop", runs) == key
 
 
 @pytest.mark.parametrize(
@@ -113,4 +113,4 @@ def test_an_address_without_a_single_run_is_refused(
     for member in expand("5b", "laptop", seeds=2, cell="byol").members:
         write(member.subject, "done")
     with pytest.raises(ConfigError, match=re.escape(said)):
-        addressed_run(address, "laptop", runs)
+        resolve_run_key(address, "laptop", runs)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.doctor.checkout import checkout
+from harness.doctor.checkout import check_checkout
 
 
 @pytest.fixture
@@ -31,12 +31,12 @@ def git(root: Path, *words: str) -> str:
 
 def test_the_commit_uncommitted_changes_and_no_repository(root: Path) -> None:
     """Check what `harness doctor` reports without a git repository, at a clean commit, and with uncommitted changes."""
-    assert checkout().state == "warn"
-    assert "the commit is unknown" in checkout().found
+    assert check_checkout().state == "warn"
+    assert "the commit is unknown" in check_checkout().found
     git(root, "init", "--quiet")
     git(root, "add", "file")
     git(root, "commit", "--quiet", "--message", "one")
-    found = checkout()
+    found = check_checkout()
     assert (found.state, found.found) == ("ok", f"commit {git(root, 'rev-parse', 'HEAD')[:12]}, unchanged")
     (root / "file").write_text("two")
-    assert (checkout().state, checkout().remedy) == ("warn", "commit them")
+    assert (check_checkout().state, check_checkout().remedy) == ("warn", "commit them")

@@ -14,14 +14,14 @@ import pytest
 from harness.config.members import Expansion
 from harness.core.errors import CheckResult
 from harness.doctor import cluster
-from harness.doctor.cluster import alone, room, visited
-from harness.doctor.machine import Question
+from harness.doctor.cluster import check_local_ray, check_ray_cluster, check_runs_fit
+from harness.doctor.machine import NodeCheckSettings
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 
-QUESTION = Question(machine="cpu", scratch=None)
-IMPATIENT = "from harness.doctor import node_probe as probe; probe.CONNECT_SECONDS = 2; probe.main()"
+QUESTION = NodeCheckSettings(machine="cpu", scratch=None)
+IMPATIENT = "from harness.doctor import node_probe as probe; probe.CONNECT_TIMEOUT_S = 2; probe.main()"
 
 
 @pytest.fixture
@@ -39,30 +39,33 @@ def plan(planned: Callable[..., Plan], two_cells: Expansion) -> Plan:
 def test_runs_that_fit_on_no_node_are_reported(plan: Plan, here: Site) -> None:
     """Check that `harness doctor` reports runs that fit on no node, by the same calculation as a sweep."""
     has = [{"CPU": 2.0}]
-    assert (room(plan, here, has).state, room(plan, here, has).found) == ("ok", "every run fits: 1 x (1 CPU, 0 GPU)")
-    found = room(plan, replace(here, threads=64), has)
+    assert (check_runs_fit(plan, here, has).state, check_runs_fit(plan, here, has).found) == (
+        "ok",
+        "every run fits: 1 x (1 CPU, 0 GPU)",
+    )
+    found = check_runs_fit(plan, replace(here, threads=64), has)
     assert (found.state, found.remedy) == ("fail", "lower HARNESS_WORKERS or HARNESS_THREADS")
     assert "1 worker of 64 CPU, but Ray's nodes have 2 CPU: room for 0" in found.found
-    assert room(plan, here, [{"CPU": 8.0, "GPU": 4.0}]).found == "every run fits: 1 x (1 CPU, 0.25 GPU)"
+    assert check_runs_fit(plan, here, [{"CPU": 8.0, "GPU": 4.0}]).found == "every run fits: 1 x (1 CPU, 0.25 GPU)"
 
 
 def test_a_login_node_without_a_gpu(plan: Plan, here: Site) -> None:
     """Check that a login node without a GPU gives a warning rather than "every run fits"."""
     planned = replace(plan, scale=replace(plan.scale, machine=machine_named("a100", "here")))
-    found = room(planned, here, [{"CPU": 4.0}])
+    found = check_runs_fit(planned, here, [{"CPU": 4.0}])
     assert (found.state, "no GPU found" in found.found) == ("warn", True)
 
 
 def test_plans_without_runs_and_clusters_without_nodes(plan: Plan, here: Site) -> None:
     """Check that a plan without runs fits on any cluster, and that runs do not fit if the cluster has no nodes."""
-    assert room(replace(plan, runs=()), here, []).state == "ok"
-    assert room(plan, here, []).state == "fail"
+    assert check_runs_fit(replace(plan, runs=()), here, []).state == "ok"
+    assert check_runs_fit(plan, here, []).state == "fail"
 
 
 @pytest.mark.ray
 def test_the_resources_of_a_local_ray() -> None:
     """Check that `harness doctor` reports the CPUs of this machine if a sweep would start Ray here."""
-    found = alone()
+    found = check_local_ray()
     assert [one.state for one in found.findings] == ["ok"]
     assert found.resources[0]["CPU"] >= 1
 
@@ -73,7 +76,7 @@ def test_an_address_without_ray(here: Site) -> None:
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{free.getsockname()[1]}"
-        seen = visited(replace(here, ray_address=address), QUESTION)
+        seen = check_ray_cluster(replace(here, ray_address=address), QUESTION)
     (found,) = seen.findings
     assert (found.name, found.state, seen.resources) == ("ray", "fail", [])
     assert f"RAY_ADDRESS={address}: no Ray answers there" in found.found
@@ -87,27 +90,29 @@ def test_an_address_that_never_answers(here: Site, monkeypatch: pytest.MonkeyPat
     Ray would wait for an answer for minutes, so `harness doctor` connects in a separate process, which is
     killed after a timeout. The test shortens the timeout of 30 s to 2 s.
     """
-    monkeypatch.setattr(cluster, "COMMAND", [sys.executable, "-c", IMPATIENT])
+    monkeypatch.setattr(cluster, "PROBE_COMMAND", [sys.executable, "-c", IMPATIENT])
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
-        seen = visited(replace(here, ray_address=f"127.0.0.1:{silent.getsockname()[1]}"), QUESTION)
+        seen = check_ray_cluster(replace(here, ray_address=f"127.0.0.1:{silent.getsockname()[1]}"), QUESTION)
     (found,) = seen.findings
     assert (found.state, "the port is open, but Ray does not respond" in found.found) == ("fail", True)
 
 
 def test_the_error_of_a_failed_visit(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the error message quotes the last line of output if the process that checks the nodes fails."""
-    monkeypatch.setattr(cluster, "COMMAND", [sys.executable, "-c", "raise SystemExit('out of luck')"])
+    monkeypatch.setattr(cluster, "PROBE_COMMAND", [sys.executable, "-c", "raise SystemExit('out of luck')"])
     with pytest.raises(Exception, match="checking the nodes failed with exit code 1: out of luck"):
-        visited(replace(here, ray_address="head:6379"), QUESTION)
+        check_ray_cluster(replace(here, ray_address="head:6379"), QUESTION)
 
 
 def test_findings_are_read_back(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the results of checks in a separate process are passed to the main process unchanged."""
     finding = CheckResult(name="gpus", state="warn", found="none", remedy="a cluster", node="node-1")
-    told = pickle.dumps(cluster.Cluster(resources=[{"CPU": 4.0}], findings=[finding]))
-    monkeypatch.setattr(cluster, "COMMAND", [sys.executable, "-c", f"import sys; sys.stdout.buffer.write({told!r})"])
-    seen = visited(replace(here, ray_address="head:6379"), QUESTION)
+    told = pickle.dumps(cluster.ClusterReport(resources=[{"CPU": 4.0}], findings=[finding]))
+    monkeypatch.setattr(
+        cluster, "PROBE_COMMAND", [sys.executable, "-c", f"import sys; sys.stdout.buffer.write({told!r})"]
+    )
+    seen = check_ray_cluster(replace(here, ray_address="head:6379"), QUESTION)
     assert seen.findings == [finding]
     assert seen.resources == [{"CPU": 4.0}]

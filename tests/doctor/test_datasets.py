@@ -11,7 +11,7 @@ import pytest
 from harness.config.expand import expand
 from harness.core.errors import CheckResult, ok
 from harness.data.preparation.prepare import prepare
-from harness.doctor.datasets import datasets
+from harness.doctor.datasets import check_datasets
 from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, make_plan
@@ -35,7 +35,7 @@ def plan_of(table: str, profile: str, here: Site) -> Plan:
 
 def found(table: str, profile: str, here: Site) -> list[CheckResult]:
     """Return what `harness doctor` reports about the datasets of a table."""
-    return list(datasets(plan_of(table, profile, here), (), here))
+    return list(check_datasets(plan_of(table, profile, here), (), here))
 
 
 def test_a_generated_dataset_need_not_exist(here: Site, data: Path) -> None:
@@ -56,8 +56,8 @@ def test_missing_datasets_are_failures_with_a_remedy(here: Site) -> None:
 def test_tables_without_runs(here: Site) -> None:
     """Check that a plan without runs needs no datasets, except those whose images Table 10 counts."""
     nothing = replace(plan_of("5b", "laptop", here), runs=())
-    assert list(datasets(nothing, (), here)) == [ok("dataset", "none needed")]
-    (told,) = datasets(nothing, ["pets"], here)
+    assert list(check_datasets(nothing, (), here)) == [ok("dataset", "none needed")]
+    (told,) = check_datasets(nothing, ["pets"], here)
     assert (told.name, told.state) == ("dataset pets", "fail")
 
 
@@ -84,9 +84,9 @@ def test_a_missing_list_of_labels(here: Site, data: Path) -> None:
     assert isinstance(run.spec, Finetune)
     assert isinstance(run.spec.data, FinetuneData)
     spec = replace(run.spec, data=replace(run.spec.data, dataset="digits", train="mine-1"))
-    (told,) = datasets(replace(plan, runs=(replace(run, spec=spec),)), (), here)
+    (told,) = check_datasets(replace(plan, runs=(replace(run, spec=spec),)), (), here)
     assert (told.state, "has no list of images mine-1" in told.found) == ("fail", True)
     assert told.remedy.startswith("add it with `harness prepare digits --list mine-1=FILE`")
     drawn = replace(spec, data=replace(spec.data, train="balanced-50"))
-    (told,) = datasets(replace(plan, runs=(replace(run, spec=drawn),)), (), here)
+    (told,) = check_datasets(replace(plan, runs=(replace(run, spec=drawn),)), (), here)
     assert told.state == "ok", "a sweep creates such a list itself"

@@ -10,18 +10,25 @@ import pytest
 
 from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare
-from harness.doctor.feeding import Appetite, Supply, appetite, feeding, judged, measured
+from harness.doctor.feeding import (
+    MeasuredThroughput,
+    RequiredThroughput,
+    check_throughput,
+    compare_throughput,
+    measure_throughput,
+    required_throughput,
+)
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 
 # Eight H100s on ImageNet, as in docs/speed.md: they need 29 cores for decoding and read 2.2 GB/s.
-WANTED = Appetite(dataset="imagenet", file="train.beton", image_size=224, images_s=2409.0)
-ENOUGH = Supply(storage_bytes_s=3e9, decoded_images_s=32 * 660.0, image_bytes=113e3, cores=32)
+WANTED = RequiredThroughput(dataset="imagenet", file="train.beton", image_size=224, images_s=2409.0)
+ENOUGH = MeasuredThroughput(storage_bytes_s=3e9, decoded_images_s=32 * 660.0, image_bytes=113e3, cores=32)
 
 
 def test_a_sufficient_node() -> None:
     """Check that `harness doctor` reports the measured speeds of a node with enough cores and fast storage."""
-    told = judged(WANTED, 8, ENOUGH)
+    told = compare_throughput(WANTED, 8, ENOUGH)
     assert told.state == "ok"
     assert "32 cores decode 21,120 images/s" in told.found
     assert "8 GPUs will need 19,272 images/s (2.2 GB/s)" in told.found
@@ -34,9 +41,9 @@ def test_a_sufficient_node() -> None:
         (replace(ENOUGH, storage_bytes_s=1e9), "set HARNESS_SCRATCH"),
     ],
 )
-def test_too_few_cores_and_slow_storage(there: Supply, remedy: str) -> None:
+def test_too_few_cores_and_slow_storage(there: MeasuredThroughput, remedy: str) -> None:
     """Check that `harness doctor` warns of too few cores or slow storage, and names the remedy."""
-    told = judged(WANTED, 8, there)
+    told = compare_throughput(WANTED, 8, there)
     assert (told.state, remedy in told.remedy) == ("warn", True)
 
 
@@ -51,26 +58,26 @@ def test_too_few_cores_and_slow_storage(there: Supply, remedy: str) -> None:
 def test_the_largest_images_that_the_cores_can_decode(cores: int, smaller: str) -> None:
     """Check that the warning names the copy of ImageNet with the largest images that the cores can decode in time."""
     there = replace(ENOUGH, cores=cores, decoded_images_s=cores * 660.0)
-    remedy = judged(WANTED, 8, there).remedy
+    remedy = compare_throughput(WANTED, 8, there).remedy
     assert remedy.startswith("request 4 cores per GPU")
     assert smaller in remedy
     assert ("train on" in remedy) == bool(smaller)
-    assert "train on" not in judged(replace(WANTED, dataset="places365"), 8, there).remedy
+    assert "train on" not in compare_throughput(replace(WANTED, dataset="places365"), 8, there).remedy
 
 
 def test_slow_storage_does_not_matter_if_the_data_is_copied() -> None:
     """Check that slow storage gives no warning if the dataset is already copied to the node's own disk."""
-    assert judged(replace(WANTED, copied=True), 8, replace(ENOUGH, storage_bytes_s=1e9)).state == "ok"
+    assert compare_throughput(replace(WANTED, copied=True), 8, replace(ENOUGH, storage_bytes_s=1e9)).state == "ok"
 
 
 def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., Plan], tmp_path: Path) -> None:
     """Check that the most demanding run sets the required reading speed, and that only prepared JPEG datasets count."""
     plan, site = planned(expand("5b", "laptop", seeds=1)), Site(home=tmp_path, data=tmp_path, tracking_uri="")
-    assert appetite(plan, site) is None
+    assert required_throughput(plan, site) is None
     prepare("digits", tmp_path, lambda _: None)
-    assert appetite(plan, site) is None, "raw images are kept in memory and need no decoding"
+    assert required_throughput(plan, site) is None, "raw images are kept in memory and need no decoding"
     prepare("places365-stand-in", tmp_path, lambda _: None)
-    wanted = appetite(planned(expand("13", "laptop", seeds=1)), site)
+    wanted = required_throughput(planned(expand("13", "laptop", seeds=1)), site)
     assert wanted is not None
     assert (Path(wanted.file), wanted.image_size) == (tmp_path / "places365-stand-in" / "train.beton", 16)
     assert wanted.images_s > 0
@@ -81,10 +88,10 @@ def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., P
 def test_storage_and_decoding_are_measured(tmp_path: Path) -> None:
     """Check that the speeds of storage and decoding are measured on real files, and only if there are GPUs."""
     prepare("pets-stand-in", tmp_path, lambda _: None)
-    wanted = Appetite(
+    wanted = RequiredThroughput(
         dataset="pets-stand-in", file=str(tmp_path / "pets-stand-in" / "train.beton"), image_size=32, images_s=1.0
     )
-    found = measured(wanted)
+    found = measure_throughput(wanted)
     assert min(found.storage_bytes_s, found.decoded_images_s, found.cores) > 0
     assert 100 < found.image_bytes < 1e6
-    assert list(feeding(None)) == []
+    assert list(check_throughput(None)) == []

@@ -12,7 +12,7 @@ import pytest
 
 from harness.config.members import Expansion
 from harness.doctor import free_space as subject
-from harness.doctor.free_space import free_space
+from harness.doctor.free_space import check_free_space
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 
@@ -39,16 +39,16 @@ def test_too_little_space_for_all_runs_or_for_one(plan: Plan, here: Site, tmp_pa
     """Check that too little space for all runs together gives a warning, and too little for a single run a failure."""
     room = os.statvfs(tmp_path)
     free = room.f_bavail * room.f_frsize
-    assert [one.state for one in free_space(plan, here)] == ["ok"], "one file system must give one line"
-    assert [one.state for one in free_space(of_size(plan, free / 4), here)] == ["warn"]
-    (found,) = free_space(of_size(plan, free), here)
+    assert [one.state for one in check_free_space(plan, here)] == ["ok"], "one file system must give one line"
+    assert [one.state for one in check_free_space(of_size(plan, free / 4), here)] == ["warn"]
+    (found,) = check_free_space(of_size(plan, free), here)
     assert (found.state, "`harness gc`" in found.remedy) == ("fail", True)
     assert "5 runs need " in found.found
 
 
 def test_a_plan_without_runs(plan: Plan, here: Site) -> None:
     """Check that a plan without runs needs no disk space."""
-    (found,) = free_space(replace(plan, runs=()), here)
+    (found,) = check_free_space(replace(plan, runs=()), here)
     assert (found.state, "0 runs need 0 GB" in found.found) == ("ok", True)
 
 
@@ -56,16 +56,16 @@ def test_too_few_inodes(plan: Plan, here: Site, monkeypatch: pytest.MonkeyPatch)
     """Check that a lack of inodes is reported as a failure, and that file systems that do not count inodes pass."""
     room = {"f_bavail": 10**9, "f_frsize": 4096, "f_favail": 99, "f_files": 1000}
     monkeypatch.setattr(subject.os, "statvfs", lambda _: SimpleNamespace(**room))
-    (found,) = free_space(plan, here)
+    (found,) = check_free_space(plan, here)
     assert (found.state, "only 99 of 100 files can be created" in found.found) == ("fail", True)
     room |= {"f_favail": 0, "f_files": 0}
-    assert [one.state for one in free_space(plan, here)] == ["ok"]
+    assert [one.state for one in check_free_space(plan, here)] == ["ok"]
 
 
 @pytest.mark.skipif(not os.path.ismount("/dev/shm"), reason="there is no second file system")
 def test_data_on_another_file_system(plan: Plan, here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that `harness doctor` has a separate line for the file system of datasets, and warns if it is full."""
     apart = replace(here, data=Path("/dev/shm/no-such-data"))
-    assert [one.found.split()[0] for one in free_space(plan, apart)] == ["HARNESS_HOME", "HARNESS_DATA"]
+    assert [one.found.split()[0] for one in check_free_space(plan, apart)] == ["HARNESS_HOME", "HARNESS_DATA"]
     monkeypatch.setattr(subject, "SPARE_BYTES", 10**18)
-    assert [one.state for one in free_space(replace(plan, runs=()), apart)] == ["fail", "warn"]
+    assert [one.state for one in check_free_space(replace(plan, runs=()), apart)] == ["fail", "warn"]

@@ -12,15 +12,15 @@ import pytest
 import torch
 
 from harness.doctor import gpus as subject
-from harness.doctor.gpus import Gpu, GpuReport, gpus, probe_gpus
+from harness.doctor.gpus import GpuReport, WorkingGpu, check_gpus, probe_gpus
 
-H200 = Gpu(name="NVIDIA H200", memory_bytes=150 * 10**9, free_bytes=149 * 10**9)
+H200 = WorkingGpu(name="NVIDIA H200", memory_bytes=150 * 10**9, free_bytes=149 * 10**9)
 WELL = GpuReport(driver="570.86.15", build="13.0", gpus=(H200, H200), nccl="2.28.9", modes=("Default",))
 
 
 def test_gpus_that_work() -> None:
     """Check that `harness doctor` reports working GPUs on one line, with their names, memory and software versions."""
-    found = gpus("a100", WELL)
+    found = check_gpus("a100", WELL)
     assert found.state == "ok"
     assert found.found == ("NVIDIA H200 (150 GB), NVIDIA H200 (150 GB); driver 570.86.15, CUDA 13.0, NCCL 2.28.9")
 
@@ -35,14 +35,14 @@ def test_gpus_that_work() -> None:
 )
 def test_gpus_with_a_fault(seen: GpuReport, printed: str) -> None:
     """Check that `harness doctor` warns of GPUs on which runs would fail later, and names a remedy."""
-    found = gpus("a100", seen)
+    found = check_gpus("a100", seen)
     assert (found.state, bool(found.remedy)) == ("warn", True)
     assert printed in found.found
 
 
 def test_a_missing_compiler() -> None:
     """Check that `harness doctor` only warns if no C compiler is found: training works without it, but more slowly."""
-    found = gpus("a100", replace(WELL, kernels="Failed to find C compiler."))
+    found = check_gpus("a100", replace(WELL, kernels="Failed to find C compiler."))
     assert (found.state, "gcc" in found.remedy) == ("warn", True)
     assert "Failed to find C compiler." in found.found
 
@@ -58,21 +58,23 @@ def test_a_kernel_is_compiled(tmp_path: Path) -> None:
 
 def test_one_gpu_needs_no_nccl() -> None:
     """Check that `harness doctor` does not require NCCL on a machine with a single GPU."""
-    assert gpus("a100", replace(WELL, gpus=(H200,), nccl=None)).state == "ok"
+    assert check_gpus("a100", replace(WELL, gpus=(H200,), nccl=None)).state == "ok"
 
 
 def test_a_missing_gpu() -> None:
     """Check that `harness doctor` warns of a missing GPU only for profiles that need one."""
     none = GpuReport(driver=None, build="13.0", problem="Found no NVIDIA driver on your system.")
-    assert gpus("cpu", none).state == "ok"
-    assert gpus("a100", none).state == "warn"
-    assert "planned for a100 GPUs" in gpus("a100", none).found
+    assert check_gpus("cpu", none).state == "ok"
+    assert check_gpus("a100", none).state == "warn"
+    assert "planned for a100 GPUs" in check_gpus("a100", none).found
 
 
 @pytest.mark.parametrize(("build", "remedy"), [("13.0", "a driver for CUDA 13.0"), (None, "installs torch with CUDA")])
 def test_a_driver_that_torch_cannot_use(build: str | None, remedy: str) -> None:
     """Check that a GPU driver that torch cannot use is always a failure: training would silently use the CPU."""
-    found = gpus("cpu", GpuReport(driver="470.57", build=build, problem="The NVIDIA driver is too old (found 11040)."))
+    found = check_gpus(
+        "cpu", GpuReport(driver="470.57", build=build, problem="The NVIDIA driver is too old (found 11040).")
+    )
     assert found.state == "fail"
     assert "driver 470.57 is installed" in found.found
     assert "too old" in found.found
@@ -91,10 +93,10 @@ def test_the_drivers_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     """Check that the driver's version is read from the kernel module, but not if the user has hidden all GPUs."""
     words = "NVRM version: NVIDIA UNIX x86_64 Kernel Module  570.86.15  Thu Jan 23 03:08:34 UTC 2025"
     (tmp_path / "version").write_text(f"{words}\nGCC version: 12.2.0\n")
-    monkeypatch.setattr(subject, "DRIVER", tmp_path / "version")
+    monkeypatch.setattr(subject, "DRIVER_VERSION_FILE", tmp_path / "version")
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     assert probe_gpus().driver == "570.86.15"
     if not torch.cuda.is_available():
-        assert gpus("cpu", probe_gpus()).state == "fail"
+        assert check_gpus("cpu", probe_gpus()).state == "fail"
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     assert probe_gpus().driver is None

@@ -15,16 +15,16 @@ from ray.cluster_utils import Cluster
 from harness.core.errors import CheckResult
 from harness.core.file_io import write_json
 from harness.doctor import node_probe
-from harness.doctor.cluster import visited
-from harness.doctor.machine import Question, on_node
-from harness.doctor.packages import node_versions
-from harness.doctor.storage import answer, meeting
+from harness.doctor.cluster import check_ray_cluster
+from harness.doctor.machine import NodeCheckSettings, check_node
+from harness.doctor.packages import check_node_versions
+from harness.doctor.storage import open_folder_probe, reply_path
 from harness.planning.site import Site
 from harness.scheduling.versions import versions
 from tests.support import RAY_HEAD
 
 OWN = ["open files", "shared memory", "memory", "gpus"]
-QUESTION = Question(machine="cpu", scratch=None)
+QUESTION = NodeCheckSettings(machine="cpu", scratch=None)
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +41,7 @@ def address() -> Iterator[str]:
 def test_every_node_reports_its_findings(address: str, tmp_path: Path) -> None:
     """Check that every node reports its folders, limits and versions, and that no test file is left behind."""
     here = Site(home=tmp_path / "home", data=tmp_path / "data", tracking_uri="", ray_address=address)
-    cluster = visited(here, replace(QUESTION, scratch=tmp_path / "scratch"))
+    cluster = check_ray_cluster(here, replace(QUESTION, scratch=tmp_path / "scratch"))
     told = {one.name: one for one in cluster.findings}
     on_nodes = ["HARNESS_HOME", "HARNESS_DATA", *OWN, "HARNESS_SCRATCH", "versions"]
     assert list(told) == ["ray", *on_nodes]
@@ -57,8 +57,8 @@ def test_every_node_reports_its_findings(address: str, tmp_path: Path) -> None:
 def test_a_read_only_folder_is_reported_once(tmp_path: Path) -> None:
     """Check that a folder that cannot be written on this machine is reported once, not by every node."""
     (tmp_path / "file").write_text("")
-    entered = node_probe.run_in_thread(meeting("HARNESS_HOME", tmp_path / "file").__enter__)
-    found = node_probe._opened("HARNESS_HOME", tmp_path, entered)
+    entered = node_probe.run_in_thread(open_folder_probe("HARNESS_HOME", tmp_path / "file").__enter__)
+    found = node_probe._await_probe("HARNESS_HOME", tmp_path, entered)
     assert isinstance(found, CheckResult)
     assert (found.state, "cannot be written (Not a directory)" in found.found) == ("fail", True)
 
@@ -70,12 +70,12 @@ def test_partly_shared_storage_is_detected(tmp_path: Path) -> None:
     file, which is impossible on shared storage.
     """
     nodes = {"one": "1", "two": "2", "three": "3"}
-    with meeting("HARNESS_HOME", tmp_path) as place:
-        answers = {name: on_node(QUESTION, [place], versions(), name, number) for name, number in nodes.items()}
-        assert list(node_probe._met(place, answers, nodes)) == []
-        answer(place, "3").unlink()
-        write_json(answer(place, "2"), {"word": place.word, "first": True})
-        lost, twice = node_probe._met(place, answers, nodes)
+    with open_folder_probe("HARNESS_HOME", tmp_path) as place:
+        answers = {name: check_node(QUESTION, [place], versions(), name, number) for name, number in nodes.items()}
+        assert list(node_probe._check_replies(place, answers, nodes)) == []
+        reply_path(place, "3").unlink()
+        write_json(reply_path(place, "2"), {"word": place.word, "first": True})
+        lost, twice = node_probe._check_replies(place, answers, nodes)
     assert (lost.node, lost.state, "cannot be read here" in lost.found) == ("three", "fail", True)
     assert (twice.state, "one, two each created the same file" in twice.found) == ("fail", True)
 
@@ -84,8 +84,8 @@ def test_other_versions_on_a_node_are_a_failure() -> None:
     """Check that a node with another version of torch or Ray is reported as a failure that names both versions."""
     ours = versions()
     assert ours["torch"]
-    assert node_versions(ours).state == "ok"
-    found = node_versions({**ours, "torch": "2.0", "ray": "1.0"})
+    assert check_node_versions(ours).state == "ok"
+    found = check_node_versions({**ours, "torch": "2.0", "ray": "1.0"})
     assert (found.state, found.found) == (
         "fail",
         f"torch {ours['torch']} instead of 2.0 and ray {ours['ray']} instead of 1.0",
@@ -99,7 +99,7 @@ def node(host: str, number: str, alive: bool = True) -> dict[str, Any]:
 
 def test_how_nodes_are_named() -> None:
     """Check that nodes are named by host, with a part of the node id if a host has several nodes."""
-    assert node_probe._named([node("a", "0123456789"), node("b", "1"), node("b", "2")]) == {
+    assert node_probe._node_ids_by_name([node("a", "0123456789"), node("b", "1"), node("b", "2")]) == {
         "a": "0123456789",
         "b-1": "1",
         "b-2": "2",
@@ -108,9 +108,9 @@ def test_how_nodes_are_named() -> None:
 
 def test_machines_that_left_are_named() -> None:
     """Check that machines that left the cluster are named, but not those that have come back."""
-    found = node_probe._cluster("head:6379", [node("a", "1"), node("a", "0", False), node("b", "2", False)])
+    found = node_probe._check_cluster_size("head:6379", [node("a", "1"), node("a", "0", False), node("b", "2", False)])
     assert (found.state, found.found.endswith("1 node, 8 CPU, 0 GPU; gone: b")) == ("warn", True)
-    assert node_probe._cluster("head:6379", [node("a", "1"), node("a", "0", False)]).state == "ok"
+    assert node_probe._check_cluster_size("head:6379", [node("a", "1"), node("a", "0", False)]).state == "ok"
 
 
 def test_findings_are_grouped_by_name() -> None:
@@ -118,7 +118,7 @@ def test_findings_are_grouped_by_name() -> None:
     told = [
         replace(found, node=name) for name in "ab" for found in (node_probe.ok("memory", ""), node_probe.ok("gpus", ""))
     ]
-    assert [(one.name, one.node) for one in node_probe._by_name(told)] == [
+    assert [(one.name, one.node) for one in node_probe._group_by_check(told)] == [
         ("memory", "a"),
         ("memory", "b"),
         ("gpus", "a"),
@@ -128,7 +128,7 @@ def test_findings_are_grouped_by_name() -> None:
 
 def test_an_answer_has_all_findings_of_a_node(tmp_path: Path) -> None:
     """Check that a node reports the results of all checks, including that of HARNESS_SCRATCH if this folder is set."""
-    told = on_node(replace(QUESTION, scratch=tmp_path), [], versions(), "node-7", "7")
+    told = check_node(replace(QUESTION, scratch=tmp_path), [], versions(), "node-7", "7")
     assert [one.name for one in told] == [*OWN, "HARNESS_SCRATCH", "versions"]
     assert {one.node for one in told} == {"node-7"}
     assert list(tmp_path.iterdir()) == []

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from harness.doctor.open_files import open_files
+from harness.doctor.open_files import check_open_files
 
 
 @pytest.fixture
@@ -21,8 +21,8 @@ def soft() -> Iterator[Callable[[int], None]]:
 def test_open_files(soft: Callable[[int], None]) -> None:
     """Check that a limit of 1024 open files, a common default, is accepted on one machine but not for a cluster."""
     soft(1024)
-    assert [open_files(cluster=False).state, open_files(cluster=True).state] == ["ok", "warn"]
+    assert [check_open_files(cluster=False).state, check_open_files(cluster=True).state] == ["ok", "warn"]
     soft(512)
-    assert [open_files(cluster=False).state, open_files(cluster=True).state] == ["fail", "fail"]
-    assert open_files(cluster=True).found.startswith("512 open files per process")
-    assert "ulimit -n 65536" in open_files(cluster=True).remedy
+    assert [check_open_files(cluster=False).state, check_open_files(cluster=True).state] == ["fail", "fail"]
+    assert check_open_files(cluster=True).found.startswith("512 open files per process")
+    assert "ulimit -n 65536" in check_open_files(cluster=True).remedy

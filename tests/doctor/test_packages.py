@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.doctor import packages as subject
-from harness.doctor.packages import locked, packages, python_version
+from harness.doctor.packages import check_packages, check_python_version, read_lock_file
 from tests.support import CHECKOUT
 
 
@@ -21,7 +21,7 @@ def lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_the_lock_file_is_read_completely() -> None:
     """Check that the lock file is read completely, since a skipped line would never be noticed."""
-    found = locked(CHECKOUT / "requirements.lock")
+    found = read_lock_file(CHECKOUT / "requirements.lock")
     assert {"torch", "ray", "mlflow", "numpy", "ffcv"} <= found.keys()
     assert "pywin32" not in found, "pywin32 is only for Windows"
     assert all(str(pin).startswith("==") for pin in found.values())
@@ -36,7 +36,7 @@ def test_a_build_label_is_no_difference(lock: Path) -> None:
     installed = {name: importlib.metadata.version(name).partition("+")[0] for name in ("numpy", "torch")}
     lines = [f"{name}=={version} \\\n    --hash=sha256:00" for name, version in installed.items()]
     lock.write_text("\n".join([*lines, "ffcv==0.0.1", "gone==1.0 ; sys_platform == 'win32'"]))
-    found = packages()
+    found = check_packages()
     assert (found.state, found.found) == ("ok", "3 match requirements.lock")
 
 
@@ -44,24 +44,24 @@ def test_different_and_missing_packages_are_named(lock: Path) -> None:
     """Check that packages that are missing or have the wrong version are named, up to eight of them."""
     numpy = importlib.metadata.version("numpy")
     lock.write_text("numpy==1.0 \\\n    --hash=sha256:00\nno-such-package==3.2")
-    found = packages()
-    assert (found.state, found.remedy) == ("warn", subject.SETUP)
+    found = check_packages()
+    assert (found.state, found.remedy) == ("warn", subject.SETUP_REMEDY)
     assert found.found == f"2 of 2 differ from requirements.lock: numpy {numpy}, not 1.0, no-such-package is missing"
     lock.write_text("\n".join(f"no-such-package-{number}==1" for number in range(20)))
-    assert packages().found.endswith("no-such-package-7 is missing and 12 more")
+    assert check_packages().found.endswith("no-such-package-7 is missing and 12 more")
 
 
 def test_a_missing_lock_file(lock: Path) -> None:
     """Check that `harness doctor` only warns if the lock file is missing, as with an installed wheel."""
     assert not lock.exists()
-    assert packages().state == "warn"
+    assert check_packages().state == "warn"
 
 
 def test_the_version_of_python(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the Python version that runs this test is accepted, and that versions before 3.11 are rejected."""
-    assert python_version().state == "ok"
+    assert check_python_version().state == "ok"
     monkeypatch.setattr(subject.platform, "python_version", lambda: "3.10.14")
-    found = python_version()
+    found = check_python_version()
     assert found.state == "fail"
     assert found.found.startswith("3.10.14 is not supported (")
     assert "HARNESS_PYTHON" in found.remedy

@@ -13,7 +13,7 @@ import pytest
 
 from harness.core.errors import CheckResult, ConfigError, fail, ok
 from harness.doctor import runner
-from harness.doctor.runner import Check, examine, run_in_thread
+from harness.doctor.runner import Check, run_checks, run_in_thread
 
 
 def broken() -> CheckResult:
@@ -40,7 +40,7 @@ def test_a_check_that_hangs_is_a_failure(tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     hangs = Check("storage", lambda: ok("storage", pipe.read_text()), "look at the mount", 0.5)
-    found = list(examine([hangs, Check("other", lambda: ok("other", "fine"), "", 60)]))
+    found = list(run_checks([hangs, Check("other", lambda: ok("other", "fine"), "", 60)]))
     assert found == [fail("storage", "did not answer within 0.5 s", "look at the mount"), ok("other", "fine")]
     assert all(thread.daemon for thread in threading.enumerate() if thread.name == "check"), (
         "a hanging check must not keep the process alive"
@@ -57,7 +57,7 @@ def test_a_check_that_raises_an_error_is_a_failure() -> None:
         Check("late", lambda: run_in_thread(threading.Event().wait).result(0.01) or ok("late", ""), "wait"),
         Check("many", lambda: [ok("many", "one"), ok("many", "two")], ""),
     ]
-    assert list(examine(checks)) == [
+    assert list(run_checks(checks)) == [
         fail("broken", "KeyError: 'no such thing'", "tell its authors"),
         fail("wrong", "experiments/profiles/x.yaml:3: no such machine", "mend it"),
         fail("halfway", "OSError: [Errno 5] Input/output error: '/storage'", "look there"),
@@ -71,7 +71,7 @@ def test_checks_run_in_parallel() -> None:
     """Check that checks run in parallel: each of ten checks ends only after the other nine have started."""
     together = threading.Barrier(10)
     waiting = Check("waits", lambda: ok("waits", str(together.wait() >= 0)), "", seconds=120)
-    assert [one.state for one in examine([waiting] * 10)] == ["ok"] * 10
+    assert [one.state for one in run_checks([waiting] * 10)] == ["ok"] * 10
 
 
 def test_timeouts_are_counted_from_the_common_start(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,7 +84,7 @@ def test_timeouts_are_counted_from_the_common_start(monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(Future, "result", result)
     monkeypatch.setattr(runner, "time", SimpleNamespace(monotonic=lambda: 100.0 + sum(waited_s)))
-    found = list(examine([Check("hangs", lambda: never.wait() and ok("", ""), "", 7.0)] * 20))
+    found = list(run_checks([Check("hangs", lambda: never.wait() and ok("", ""), "", 7.0)] * 20))
     assert {one.found for one in found} == {"did not answer within 7 s"}
     assert waited_s == [7.0] + [0.0] * 19
     never.set()
