@@ -69,12 +69,12 @@ def sweep(
         options: other keys of a sweep's file, such as `seeds`, `data`, `method`, `evaluate`, `set` and `paired`.
 
     """
-    told = {"recipe": recipe, "grid": grid or {}, **options}
-    declared = save_sweep(*compose_sweep(_to_builtins(told), name), profile)
-    if run([declared], profile, None, ()):
-        remedy = f"call this function again, or read the others with harness.results({declared!r}, {profile=})"
-        raise ConfigError(f"a run of sweep '{declared}' has failed or lacks its data", remedy)
-    return results(declared, profile=profile)
+    fields = {"recipe": recipe, "grid": grid or {}, **options}
+    sweep_name = save_sweep(*compose_sweep(_to_builtins(fields), name), profile)
+    if run([sweep_name], profile, None, ()):
+        remedy = f"call this function again, or read the others with harness.results({sweep_name!r}, {profile=})"
+        raise ConfigError(f"a run of sweep '{sweep_name}' has failed or lacks its data", remedy)
+    return results(sweep_name, profile=profile)
 
 
 def search(
@@ -100,21 +100,25 @@ def search(
             search`, and keys of a sweep's file such as `data`. With `budget_gpu_hours`, `trials` has no effect.
 
     """
-    told = ("budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "seeds")
-    own: dict[str, Any] = {key: options.pop(key) for key in told if key in options}
-    asked = {"over": _to_builtins(over), "trials": trials, **own}
-    begun = declare_search({"recipe": recipe, "search": asked, **_to_builtins(options)}, name, profile)
-    if run_search(begun, profile):
-        raise ConfigError(f"a run of search '{begun}' has failed", "call this function again to continue the search")
-    return results(f"{begun}-best", profile=profile)
+    search_keys = ("budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "seeds")
+    search_options: dict[str, Any] = {key: options.pop(key) for key in search_keys if key in options}
+    search_fields = {"over": _to_builtins(over), "trials": trials, **search_options}
+    search_name = declare_search({"recipe": recipe, "search": search_fields, **_to_builtins(options)}, name, profile)
+    if run_search(search_name, profile):
+        raise ConfigError(
+            f"a run of search '{search_name}' has failed", "call this function again to continue the search"
+        )
+    return results(f"{search_name}-best", profile=profile)
 
 
 def _to_builtins(value: Any) -> Any:
     """Convert arrays, tuples and other collections to lists, and numbers of NumPy to those of Python."""
     if isinstance(value, Mapping):
-        return {key: _to_builtins(one) for key, one in value.items()}
+        return {key: _to_builtins(item) for key, item in value.items()}
     value = value.tolist() if hasattr(value, "tolist") else value
-    return [_to_builtins(one) for one in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
+    return (
+        [_to_builtins(item) for item in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
+    )
 
 
 def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> pd.DataFrame:
@@ -138,10 +142,10 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
         members = {(member.cell, member.seed): member for member in expansion.members}
         collected = collect_results(expansion, Live(store, runs))
         tested = _cells_with_test_results(expansion, collected)
-        for cell, found in collected.items():
-            for one in found:
-                rows.append({"table": expansion.name, "cell": cell, **_result_columns(one, cell in tested)})
-                settings.append(_setting_columns(members[cell, one.seed]))
+        for cell, seed_results in collected.items():
+            for result in seed_results:
+                rows.append({"table": expansion.name, "cell": cell, **_result_columns(result, cell in tested)})
+                settings.append(_setting_columns(members[cell, result.seed]))
     return pd.DataFrame(rows).join(pd.DataFrame(settings))
 
 
@@ -154,20 +158,20 @@ def _cells_with_test_results(expansion: Expansion, collected: Mapping[str, list[
     return {cell for cell in collected if arranged.shows_result(cell, "")}
 
 
-def _result_columns(one: SeedResult, tested: bool) -> dict[str, Any]:
+def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
     """Return the state, keys and metrics of a seed; a retired run has no metrics."""
-    ended = [run for run in (one.subject, one.evaluation) if run is not None and run.state in FINISHED]
+    ended = [run for run in (result.subject, result.evaluation) if run is not None and run.state in FINISHED]
     metrics = {name: value for run in ended for name, value in run.results.items()}
     if not tested:
         metrics = {name: value for name, value in metrics.items() if name.startswith("pretrain.") or ".valid." in name}
-    keys = {"encoder_key": one.subject_key, "evaluation_key": one.evaluation_key}
-    return {"seed": one.seed, "state": one.state, **keys, **metrics}
+    keys = {"encoder_key": result.subject_key, "evaluation_key": result.evaluation_key}
+    return {"seed": result.seed, "state": result.state, **keys, **metrics}
 
 
 def _setting_columns(member: Member) -> dict[str, Any]:
     """Return all settings except the seed, with tuples in place of lists, which pandas could not group or count."""
-    own = {name: value for name, value in member.settings.items() if name != "seed"}
-    return {name: tuple(value) if isinstance(value, list) else value for name, value in own.items()}
+    settings = {name: value for name, value in member.settings.items() if name != "seed"}
+    return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
 
 
 def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd.DataFrame:

@@ -54,17 +54,17 @@ def resolve_run_key(address: str, profile: str, runs: Runs) -> str:
     """
     if ":" in address:
         return resolve_cell(address, profile).members[0].subject_key
-    fitting = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
-    if address in fitting:
+    matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
+    if address in matches:
         return address
-    if len(fitting) == 1:
-        return fitting[0]
-    if not fitting:
+    if len(matches) == 1:
+        return matches[0]
+    if not matches:
         if (runs.path / address).is_dir():
             runs.read(address)  # `read` raises an error if the record belongs to another user
         raise ConfigError(
             f"there is no run {address} in {runs.path}; `harness status` lists the cells, such as table5b:byol"
         )
     raise ConfigError(
-        f"{address} matches the keys of {len(fitting)} runs, {', '.join(fitting[:4])}; give more characters"
+        f"{address} matches the keys of {len(matches)} runs, {', '.join(matches[:4])}; give more characters"
     )

@@ -44,13 +44,13 @@ def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out:
     common = [name for name in before if name in after]
     if not common:
         raise ConfigError(f"{first} and {second} have no results in common for these tables at profile {profile}")
-    made, rows = text_table(TEXT_COLUMNS, NUMBER_COLUMNS), []
+    comparison, rows = text_table(TEXT_COLUMNS, NUMBER_COLUMNS), []
     for table, cell, metric in common:
         values = [list(numbers[table, cell, metric].values()) for numbers in (before, after)]
         rows.append([f"{table}:{cell}", metric, *_comparison_row(METRICS[metric], *values)])
-        made.add_row(*rows[-1])
+        comparison.add_row(*rows[-1])
     print_line(f"first: {first}, second: {second}, difference: second - first")
-    print_table(made)
+    print_table(comparison)
     if left := len(before.keys() ^ after.keys()):
         print_line(f"{pluralize(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
     if out is not None:
@@ -69,9 +69,9 @@ def _seed_results(
     results: ResultsFile, names: Sequence[str], profile: str
 ) -> dict[tuple[str, str, str], Mapping[int, float]]:
     """Return the results for each seed, by table, cell and metric, in the order of the tables."""
-    request = parse_table_names(names)
-    expansions = expand_tables(request, profile, None)
-    tables = build_tables(read_layouts(request, expansions), expansions, profile, results, PreparedDatasets())
+    selection = parse_table_names(names)
+    expansions = expand_tables(selection, profile, None)
+    tables = build_tables(read_layouts(selection, expansions), expansions, profile, results, PreparedDatasets())
     return {
         (table.layout.name, cell, metric): number.values
         for table in tables.values()

@@ -38,9 +38,9 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
     counts: dict[tuple[str, str], float] = {}
     commands: dict[tuple[str, str], tuple[str, ...]] = {}
     for cell, name in counted.items():
-        found = inventory.counts(name, site.data)
-        counts |= {(cell, f"split.{what}"): float(count) for what, count in found.items()}
-        if not found:
+        split_counts = inventory.counts(name, site.data)
+        counts |= {(cell, f"split.{split}"): float(count) for split, count in split_counts.items()}
+        if not split_counts:
             commands[IMAGE_COUNT_TABLE, cell] = (prepare_command(name),)
     lacking = inventory.absent({run.dataset for run in missing}, site.data)
     for run in missing:
@@ -65,10 +65,10 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
 
     pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
     absent = inventory.absent(wanted, site.data)
-    twins = {name for name in counted if generated(name)}
-    prepare_command.ready(twins | wanted - (absent.keys() - pretrained), site.data, print_line)
+    stand_ins = {name for name in counted if generated(name)}
+    prepare_command.ready(stand_ins | wanted - (absent.keys() - pretrained), site.data, print_line)
     for why in absent.values():
         print_warning(f"{why}; runs that need it are left out")
-    rest = plan.without(absent)
-    inventory.check_lists({(run.dataset, run.spec.image_list) for run in rest.missing}, site.data)
-    return rest
+    runnable = plan.without(absent)
+    inventory.check_lists({(run.dataset, run.spec.image_list) for run in runnable.missing}, site.data)
+    return runnable

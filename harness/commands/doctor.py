@@ -39,22 +39,22 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def doctor(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], json: bool) -> int:
     """Print one line for each check; return 1 if a check fails, else 0."""
-    looking = (_redact(found) for found in _run_all_checks(names, profile, seeds, cell))
+    pending = (_redact(result) for result in _run_all_checks(names, profile, seeds, cell))
     if json:
-        findings = list(looking)
-        print_json([asdict(found) for found in findings])
+        results = list(pending)
+        print_json([asdict(result) for result in results])
     else:
-        findings = list(_print_results(looking))
-    return 1 if any(found.state == "fail" for found in findings) else 0
+        results = list(_print_results(pending))
+    return 1 if any(result.state == "fail" for result in results) else 0
 
 
 def _run_all_checks(
     names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str]
 ) -> Iterator[CheckResult]:
-    request = parse_table_names(names)
-    expansions = filter_cells(expand_tables(request, profile, seeds), cell)
+    selection = parse_table_names(names)
+    expansions = filter_cells(expand_tables(selection, profile, seeds), cell)
     machine = read_profile(profile)[0].machine
-    counted = table10_datasets(request.tables, profile).values()
+    counted = table10_datasets(selection.tables, profile).values()
     try:
         site = run_in_thread(read_site).result(CHECK_TIMEOUT_S)
     except TimeoutError:  # resolving a path accesses its disk or network storage, which may not answer
@@ -71,14 +71,16 @@ def _check_mlflow(uri: str) -> CheckResult:
     return health(uri)
 
 
-def _redact(found: CheckResult) -> CheckResult:
-    return replace(found, found=one_line(masked(found.found)), remedy=one_line(masked(found.remedy)))
+def _redact(result: CheckResult) -> CheckResult:
+    return replace(result, found=one_line(masked(result.found)), remedy=one_line(masked(result.remedy)))
 
 
-def _print_results(findings: Iterable[CheckResult]) -> Iterator[CheckResult]:
+def _print_results(results: Iterable[CheckResult]) -> Iterator[CheckResult]:
     """Print and yield each result as soon as it is known; nodes with the same good result share one line."""
     console, states = Console(), Counter[str]()
-    for (name, state, _), alike in groupby(findings, lambda one: (one.name, one.state, one.state == "ok" or one)):
+    for (name, state, _), alike in groupby(
+        results, lambda result: (result.name, result.state, result.state == "ok" or result)
+    ):
         group = list(alike)
         states[state] += len(group)
         first = group[0]

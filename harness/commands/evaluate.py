@@ -37,8 +37,8 @@ def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
     options = SweepOptions(what=None, test="all", **arguments)
     # without values of the user, the evaluation is the paper's, and the table says what the profile has changed
     options = replace(options, paper_scale=not (options.grid or options.set or options.data))
-    told = {**options.declaration(), "encoders": [*dict.fromkeys(map(_import_if_file, encoders))]}
-    return plan_or_run(save_sweep(*compose_sweep(told, options.name), options.profile), options, run_sweep)
+    fields = {**options.declaration(), "encoders": [*dict.fromkeys(map(_import_if_file, encoders))]}
+    return plan_or_run(save_sweep(*compose_sweep(fields, options.name), options.profile), options, run_sweep)
 
 
 def _import_if_file(encoder: str) -> str:

@@ -30,14 +30,14 @@ def explain(address: str, profile: str, json: bool) -> int:
         expansion = resolve_cell(address, profile)
         results = read_results_without_sync(plan_runs([expansion], profile, site, measured=False), site)
         facts = explain_cell(expansion, expansion.cells[0], results)
-        told = format_explanation(facts)
+        text_lines = format_explanation(facts)
     else:
         record = site.runs.read(resolve_run_key(address, profile, site.runs))
         assert record is not None, "resolve_run_key has found the record of this run"
         facts = asdict(record)
-        told = format_tree(facts, 0)
+        text_lines = format_tree(facts, 0)
     if json:
         return print_json(facts)
-    for line in told:
+    for line in text_lines:
         print_line(line)
     return 0

@@ -39,40 +39,40 @@ def gc(runs: bool, yes: bool) -> int:
         return [*garbage_collection.rubbish(site.runs, site.ray, named, awaited), *rest]
 
     listed = found()
-    for one in listed:
-        print_line(f"{one.bytes / 1e6:9.1f} MB  {one.path}  ({one.why})")
+    for entry in listed:
+        print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
     if not runs and (others := list(garbage_collection.unnamed(site.runs, site.ray, named))):
-        said = f"runs that no table of this checkout names are kept ({len(others)}, {_megabytes(others)})"
-        print_line(f"{said}; `harness gc --runs` lists them too")
+        kept = f"runs that no table of this checkout names are kept ({len(others)}, {_megabytes(others)})"
+        print_line(f"{kept}; `harness gc --runs` lists them too")
     if not listed:
         print_line("nothing to delete")
         return 0
     if not (yes or _confirm(f"Delete everything listed, {_megabytes(listed)}? [y/N] ")):
         print_line(f"nothing was deleted; `harness gc {'--runs ' if runs else ''}--yes` deletes without asking")
         return 0
-    agreed = {one.path for one in listed}
+    confirmed = {entry.path for entry in listed}
     # search again before deleting, since a sweep may have started while the user was answering
-    going = [one for one in found() if one.path in agreed]
-    stayed = {one: error for one in going if (error := _try_to_remove(one))}
-    print_line(f"deleted {_megabytes([one for one in going if one not in stayed])}")
-    if stayed:
-        first, why = next(iter(stayed.items()))
-        problem = f"{len(stayed)} of {len(going)} could not be deleted, such as {first.path} ({why})"
+    to_delete = [entry for entry in found() if entry.path in confirmed]
+    errors = {entry: error for entry in to_delete if (error := _try_to_remove(entry))}
+    print_line(f"deleted {_megabytes([entry for entry in to_delete if entry not in errors])}")
+    if errors:
+        first, why = next(iter(errors.items()))
+        problem = f"{len(errors)} of {len(to_delete)} could not be deleted, such as {first.path} ({why})"
         raise ConfigError(f"{problem}; {garbage_collection.REMEDY}")
     return 0
 
 
-def _try_to_remove(one: garbage_collection.Rubbish) -> str | None:
+def _try_to_remove(entry: garbage_collection.Rubbish) -> str | None:
     """Delete a file or folder; return the reason if that fails, and None otherwise."""
     try:
-        one.remove()
+        entry.remove()
     except OSError as error:
         return error.strerror
     return None
 
 
 def _megabytes(listed: Sequence[garbage_collection.Rubbish]) -> str:
-    return f"{sum(one.bytes for one in listed) / 1e6:.1f} MB"
+    return f"{sum(entry.bytes for entry in listed) / 1e6:.1f} MB"
 
 
 def _confirm(question: str) -> bool:

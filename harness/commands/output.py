@@ -27,16 +27,16 @@ def print_json(value: object) -> int:
 
 def text_table(texts: Sequence[str], numbers: Sequence[str]) -> Grid:
     """Return a table without rows, whose text columns are aligned left and whose number columns are aligned right."""
-    made = Grid(box=None, pad_edge=False)
+    table = Grid(box=None, pad_edge=False)
     for name in texts:
-        made.add_column(name, no_wrap=True)
+        table.add_column(name, no_wrap=True)
     for name in numbers:
-        made.add_column(name, justify="right", no_wrap=True)
-    return made
+        table.add_column(name, justify="right", no_wrap=True)
+    return table
 
 
-def print_table(made: Grid) -> None:
-    Console(width=None if sys.stdout.isatty() else 160).print(made)
+def print_table(table: Grid) -> None:
+    Console(width=None if sys.stdout.isatty() else 160).print(table)
 
 
 def pluralize(number: int, noun: str) -> str:

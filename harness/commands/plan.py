@@ -47,12 +47,12 @@ class PlanOptions:
 
         Raises ConfigError if no runs are declared for the requested tables.
         """
-        found = filter_cells(expand_tables(parse_table_names(self.names), self.profile, self.seeds), self.cell)
-        if not found:
+        expansions = filter_cells(expand_tables(parse_table_names(self.names), self.profile, self.seeds), self.cell)
+        if not expansions:
             raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")
-        return found
+        return expansions
 
-    def cluster(self, made: Plan, todo: Sequence[Planned], site: Site) -> Cluster | None:
+    def cluster(self, plan: Plan, todo: Sequence[Planned], site: Site) -> Cluster | None:
         """Return the cluster that the option `--gpus` describes; None if the option is missing.
 
         Each run gets the number of GPUs that the user has set. If the user has not set how many GPUs a run gets, each
@@ -60,10 +60,10 @@ class PlanOptions:
         """
         if self.gpus is None:
             return None
-        machine = made.scale.machine
+        machine = plan.scale.machine
         asked = self.gpus_per_run or site.workers
-        workers = workers_of(made, todo, Gpus(self.gpus, machine.memory_gb), asked)
-        return Cluster(self.gpus, asked or 1, workers, recomputing(made, workers, machine.memory_gb))
+        workers = workers_of(plan, todo, Gpus(self.gpus, machine.memory_gb), asked)
+        return Cluster(self.gpus, asked or 1, workers, recomputing(plan, workers, machine.memory_gb))
 
 
 @dataclass(frozen=True)
@@ -103,10 +103,10 @@ def plan(**arguments: Any) -> int:
     options = PlanOptions(**arguments)
     if options.gpus is None and options.gpus_per_run is not None:
         raise ConfigError("--gpus-per-run has no effect without --gpus; give both")
-    answer = _estimate(options)
+    estimate = _estimate(options)
     if options.json:
-        return print_json(_estimate_json(answer))
-    _print_estimate(answer, every_run=options.runs or len(answer.expansions) == 1)
+        return print_json(_estimate_json(estimate))
+    _print_estimate(estimate, every_run=options.runs or len(estimate.expansions) == 1)
     return 0
 
 
@@ -118,174 +118,179 @@ def print_cost_summary(options: PlanOptions) -> None:
 def _estimate(options: PlanOptions) -> _Estimate:
     expansions = options.expansions()
     site = read_site()
-    made = plan_runs(expansions, options.profile, site, options.gpu)
-    warn_of_changed_code(made)
+    plan = plan_runs(expansions, options.profile, site, options.gpu)
+    warn_of_changed_code(plan)
     names = [expansion.table for expansion in expansions]
-    purchase = None if options.budget_gpu_hours is None else buy(made, names, options.budget_gpu_hours)
-    bought = {run.key for run in (made.missing if purchase is None else purchase.runs)}
-    todo = tuple(run for run in made.missing if run.key in bought)
-    if not made.scale.machine.bfloat16:
+    purchase = None if options.budget_gpu_hours is None else buy(plan, names, options.budget_gpu_hours)
+    bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
+    todo = tuple(run for run in plan.missing if run.key in bought)
+    if not plan.scale.machine.bfloat16:
         check_precision(todo)
-    cluster = options.cluster(made, todo, site)
-    return _Estimate(made, expansions, completions(made, names), purchase, cluster, todo)
+    cluster = options.cluster(plan, todo, site)
+    return _Estimate(plan, expansions, completions(plan, names), purchase, cluster, todo)
 
 
-def _print_estimate(answer: _Estimate, every_run: bool) -> None:
-    made = answer.plan
+def _print_estimate(estimate: _Estimate, every_run: bool) -> None:
+    plan = estimate.plan
     # the effect of the budget is what the user asked about, so print it before the long lists
-    if answer.purchase is not None:
-        _print_budget(answer.purchase, made.scale.machine.device)
+    if estimate.purchase is not None:
+        _print_budget(estimate.purchase, plan.scale.machine.device)
     if every_run:
-        _print_runs(made)
-    if len(answer.expansions) > 1:
-        _print_tables(answer)
-    _print_dataset_sizes(made)
-    _print_cost(answer)
+        _print_runs(plan)
+    if len(estimate.expansions) > 1:
+        _print_tables(estimate)
+    _print_dataset_sizes(plan)
+    _print_cost(estimate)
 
 
-def _print_cost(answer: _Estimate) -> None:
-    for line in _speed_lines(answer.plan):
+def _print_cost(estimate: _Estimate) -> None:
+    for line in _speed_lines(estimate.plan):
         print_line(line)
-    if answer.cluster is not None:
-        _print_gpus_per_run(answer, answer.cluster)
-        print_line(_wall_line(answer, answer.cluster))
-    print_line(_disk_line(answer))
-    print_line(_declared_line(answer.expansions))
-    print_line(_totals_line(answer.plan))
+    if estimate.cluster is not None:
+        _print_gpus_per_run(estimate, estimate.cluster)
+        print_line(_wall_line(estimate, estimate.cluster))
+    print_line(_disk_line(estimate))
+    print_line(_declared_line(estimate.expansions))
+    print_line(_totals_line(estimate.plan))
 
 
-def _print_runs(made: Plan) -> None:
-    machine = made.scale.machine
+def _print_runs(plan: Plan) -> None:
+    machine = plan.scale.machine
     needed = ["fits on"] if machine.memory_gb else []
-    shown = text_table(["run", "key", "state"], ["PFLOP", f"{machine.device} hours", "disk MB", *needed])
-    for one in made.runs:
+    table = text_table(["run", "key", "state"], ["PFLOP", f"{machine.device} hours", "disk MB", *needed])
+    for run in plan.runs:
         numbers = [
-            f"{one.cost.flops / 1e15:.3g}",
-            _format_hours(one.cost.device_hours),
-            f"{one.cost.disk_bytes / 1e6:.0f}",
+            f"{run.cost.flops / 1e15:.3g}",
+            _format_hours(run.cost.device_hours),
+            f"{run.cost.disk_bytes / 1e6:.0f}",
         ]
         if machine.memory_gb:
-            gpus, gigabytes = fewest_gpus(made, one, machine.memory_gb)
+            gpus, gigabytes = fewest_gpus(plan, run, machine.memory_gb)
             numbers.append(f"{gpus} x {gigabytes:.0f} GB")
-        shown.add_row(title(one), one.key, one.status, *numbers)
-    print_table(shown)
+        table.add_row(title(run), run.key, run.status, *numbers)
+    print_table(table)
 
 
-def _print_tables(answer: _Estimate) -> None:
-    device = answer.plan.scale.machine.device
+def _print_tables(estimate: _Estimate) -> None:
+    device = estimate.plan.scale.machine.device
     numbers = ["cells", "runs", "done", "to run", f"{device} hours", "not in tables above", "GB kept"]
-    shown = text_table(["table"], numbers)
-    for expansion, one in zip(answer.expansions, answer.tables, strict=True):
-        counts = (len(expansion.cells), len(one.runs), _count_finished(one.runs), len(one.missing))
+    table = text_table(["table"], numbers)
+    for expansion, completion in zip(estimate.expansions, estimate.tables, strict=True):
+        counts = (len(expansion.cells), len(completion.runs), _count_finished(completion.runs), len(completion.missing))
         costs = (
-            _format_hours(hours(one.missing)),
-            _format_hours(hours(one.beyond)),
-            f"{kept_bytes(one.missing) / 1e9:.2f}",
+            _format_hours(hours(completion.missing)),
+            _format_hours(hours(completion.beyond)),
+            f"{kept_bytes(completion.missing) / 1e9:.2f}",
         )
-        shown.add_row(one.table, *map(str, counts), *costs)
-    print_table(shown)
+        table.add_row(completion.table, *map(str, counts), *costs)
+    print_table(table)
 
 
-def _print_dataset_sizes(made: Plan) -> None:
+def _print_dataset_sizes(plan: Plan) -> None:
     """Print the disk space and CPU cores that ImageNet needs at each stored image size, if the plan is for GPUs."""
-    forms = made.stored() if made.scale.machine.memory_gb else []
-    if forms:
-        shown = text_table(["images to read"], ["GB", f"cores per {made.scale.machine.device}"])
-        for one in forms:
-            shown.add_row(one.dataset, f"{one.disk_bytes / 1e9:.0f}", f"{one.cores_a_gpu:.1f}")
-        print_table(shown)
+    datasets = plan.stored() if plan.scale.machine.memory_gb else []
+    if datasets:
+        table = text_table(["images to read"], ["GB", f"cores per {plan.scale.machine.device}"])
+        for dataset in datasets:
+            table.add_row(dataset.dataset, f"{dataset.disk_bytes / 1e9:.0f}", f"{dataset.cores_a_gpu:.1f}")
+        print_table(table)
 
 
-def _print_gpus_per_run(answer: _Estimate, cluster: Cluster) -> None:
+def _print_gpus_per_run(estimate: _Estimate, cluster: Cluster) -> None:
     """Print how many GPUs the runs of each kind get, and why; print nothing if the plan is for a CPU."""
-    memory_gb = answer.plan.scale.machine.memory_gb
+    memory_gb = estimate.plan.scale.machine.memory_gb
     if memory_gb is None:
         return
     alike = Counter(
-        (run.kind, cluster.devices_of(run), fewest_gpus(answer.plan, run, memory_gb)[0]) for run in answer.todo
+        (run.kind, cluster.devices_of(run), fewest_gpus(estimate.plan, run, memory_gb)[0]) for run in estimate.todo
     )
-    shown = text_table(["runs"], ["fewest GPUs", "GPUs each", "reason"])
-    for (kind, given, fewest), runs in alike.items():
-        chosen = "shorter sweep" if given > fewest else "memory" if given > 1 else "one is enough"
+    table = text_table(["runs"], ["fewest GPUs", "GPUs each", "reason"])
+    for (kind, assigned, fewest), runs in alike.items():
+        chosen = "shorter sweep" if assigned > fewest else "memory" if assigned > 1 else "one is enough"
         why = "requested" if cluster.gpus_per_run > 1 else chosen
-        shown.add_row(f"{runs} {kind}", str(fewest), str(given), why)
-    print_table(shown)
+        table.add_row(f"{runs} {kind}", str(fewest), str(assigned), why)
+    print_table(table)
 
 
 def _count_finished(runs: Sequence[Planned]) -> int:
     return sum(run.finished for run in runs)
 
 
-def _expected_speeds(made: Plan) -> dict[Form, Speed]:
+def _expected_speeds(plan: Plan) -> dict[Form, Speed]:
     """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
-    return {form: made.scale.speed(form) for form in sorted({run.cost.form for run in made.missing})}
+    return {form: plan.scale.speed(form) for form in sorted({run.cost.form for run in plan.missing})}
 
 
-def _speed_lines(made: Plan) -> list[str]:
-    machine = made.scale.machine
+def _speed_lines(plan: Plan) -> list[str]:
+    machine = plan.scale.machine
     memory = f" ({machine.memory_gb:g} GB)" if machine.memory_gb else ""
-    found = _expected_speeds(made)
-    told = [
+    speeds = _expected_speeds(plan)
+    lines = [
         f"{machine.device}{memory}, {form.kind} of {form.encoder} at {form.image_size} px: "
         f"{speed.tflops:.3g} TFLOP/s, measured on {pluralize(speed.runs, 'run')}"
-        for form, speed in found.items()
+        for form, speed in speeds.items()
         if speed.runs
     ]
-    if any(not speed.runs for speed in found.values()):
+    if any(not speed.runs for speed in speeds.values()):
         share = f"{machine.assumed_fraction:.3g} of its {machine.assumed_precision} peak"
-        told.append(
+        lines.append(
             f"{machine.device}{memory}, assumed speed where nothing was measured yet: "
             f"{machine.assumed_tflops:.3g} TFLOP/s ({share})"
         )
-    if saved := [run.cost.saved_hours for run in made.missing if run.cost.saved_hours]:
-        told.append(
+    if saved := [run.cost.saved_hours for run in plan.missing if run.cost.saved_hours]:
+        lines.append(
             f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours in {pluralize(len(saved), 'small run')}, "
             f"assuming that an update takes at least {1000 * LAUNCHING_S:g} ms"
         )
-    return told
+    return lines
 
 
 def _print_budget(purchase: Purchase, device: str) -> None:
-    many = len(purchase.bought)
+    affordable = len(purchase.bought)
     print_line(
-        f"{purchase.budget:g} {device} hours complete {pluralize(many, 'table')}{', cheapest first:' * (many > 0)}"
+        f"{purchase.budget:g} {device} hours complete {pluralize(affordable, 'table')}{', cheapest first:' * (affordable > 0)}"
     )
-    if many:
-        shown = text_table(["table"], ["to run", f"{device} hours", "total so far"])
+    if affordable:
+        table = text_table(["table"], ["to run", f"{device} hours", "total so far"])
         so_far: list[Planned] = []
-        for one in purchase.bought:
-            so_far += one.beyond
-            shown.add_row(
-                one.table, str(len(one.beyond)), _format_hours(hours(one.beyond)), _format_hours(hours(so_far))
+        for completion in purchase.bought:
+            so_far += completion.beyond
+            table.add_row(
+                completion.table,
+                str(len(completion.beyond)),
+                _format_hours(hours(completion.beyond)),
+                _format_hours(hours(so_far)),
             )
-        print_table(shown)
+        print_table(table)
     print_line(f"{_format_hours(hours(purchase.runs))} {device} hours used, {_format_hours(purchase.over)} left")
     if purchase.left:
         print_line("tables beyond the budget, with the additional hours that each needs:")
-        shown = text_table(["table"], ["to run", f"{device} hours", "hours short"])
-        for one in purchase.left:
-            more = hours(one.beyond)
-            shown.add_row(one.table, str(len(one.beyond)), _format_hours(more), _format_hours(more - purchase.over))
-        print_table(shown)
+        table = text_table(["table"], ["to run", f"{device} hours", "hours short"])
+        for completion in purchase.left:
+            more = hours(completion.beyond)
+            table.add_row(
+                completion.table, str(len(completion.beyond)), _format_hours(more), _format_hours(more - purchase.over)
+            )
+        print_table(table)
 
 
-def _wall_line(answer: _Estimate, cluster: Cluster) -> str:
-    todo, wall = answer.todo, wall_hours(answer.todo, cluster)
+def _wall_line(estimate: _Estimate, cluster: Cluster) -> str:
+    todo, wall = estimate.todo, wall_hours(estimate.todo, cluster)
     each = sorted({cluster.devices_of(run) for run in todo}) or [cluster.gpus_per_run]
     a_run = f"{each[0]} to {each[-1]}" if len(each) > 1 else str(each[0])
     saving = f"; {len(cluster.recomputing)} recompute activations to fit into memory" if cluster.recomputing else ""
     return (
-        f"{cluster.gpus} x {answer.plan.scale.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
+        f"{cluster.gpus} x {estimate.plan.scale.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
         f"{pluralize(len(todo), 'run')}; device utilisation {_utilisation(todo, wall, cluster):.0%}{saving}"
     )
 
 
-def _disk_line(answer: _Estimate) -> str:
+def _disk_line(estimate: _Estimate) -> str:
     """Describe the disk space of the runs in `todo`; without `--gpus`, assume that one run is executed at a time."""
-    cluster = answer.cluster
-    where = f"on {cluster.gpus} x {answer.plan.scale.machine.device}" if cluster else "with one run at a time"
-    kept, peak = kept_bytes(answer.todo) / 1e9, peak_bytes(answer.todo, cluster or ONE_AT_A_TIME) / 1e9
-    return f"disk for {pluralize(len(answer.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
+    cluster = estimate.cluster
+    where = f"on {cluster.gpus} x {estimate.plan.scale.machine.device}" if cluster else "with one run at a time"
+    kept, peak = kept_bytes(estimate.todo) / 1e9, peak_bytes(estimate.todo, cluster or ONE_AT_A_TIME) / 1e9
+    return f"disk for {pluralize(len(estimate.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
 
 
 def _utilisation(todo: Sequence[Planned], wall: float, cluster: Cluster) -> float:
@@ -298,26 +303,26 @@ def _declared_line(expansions: Sequence[Expansion]) -> str:
     return f"{pluralize(len(expansions), 'table')}, {pluralize(cells, 'cell')}, {pluralize(most, 'seed')}"
 
 
-def _totals_line(made: Plan) -> str:
-    pretrainings, evaluations = _count_kinds(made)
+def _totals_line(plan: Plan) -> str:
+    pretrainings, evaluations = _count_kinds(plan)
     return (
         f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
-        f"({made.shared} saved by sharing); "
-        f"{_count_finished(made.runs)} finished, {len(made.missing)} to run: {_format_hours(hours(made.missing))} "
-        f"{made.scale.machine.device} hours{_speed_basis(made)}"
+        f"({plan.shared} saved by sharing); "
+        f"{_count_finished(plan.runs)} finished, {len(plan.missing)} to run: {_format_hours(hours(plan.missing))} "
+        f"{plan.scale.machine.device} hours{_speed_basis(plan)}"
     )
 
 
-def _count_kinds(made: Plan) -> tuple[int, int]:
+def _count_kinds(plan: Plan) -> tuple[int, int]:
     """Return the number of pretrainings and the number of evaluations in a plan."""
-    evaluations = sum(not run.spec.pretrains for run in made.runs)
-    return len(made.runs) - evaluations, evaluations
+    evaluations = sum(not run.spec.pretrains for run in plan.runs)
+    return len(plan.runs) - evaluations, evaluations
 
 
-def _speed_basis(made: Plan) -> str:
+def _speed_basis(plan: Plan) -> str:
     """Return a note that says whether the estimated hours are based on measured or on assumed speeds."""
-    found = _expected_speeds(made).values()
-    measured, assumed = sum(speed.runs for speed in found), any(not speed.runs for speed in found)
+    speeds = _expected_speeds(plan).values()
+    measured, assumed = sum(speed.runs for speed in speeds), any(not speed.runs for speed in speeds)
     if not measured:
         return " (assumed speed)" if assumed else ""
     return f" (measured on {pluralize(measured, 'run')}{', partly assumed' if assumed else ''})"
@@ -328,12 +333,12 @@ def _format_hours(value: float) -> str:
     return f"{value:.2f}" if abs(value) >= 1 or value == 0 else f"{value:#.2g}"
 
 
-def _estimate_json(answer: _Estimate) -> dict[str, Any]:
+def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
     """Return the data that `--json` prints; docs/planning.md describes every name in it."""
-    made, machine = answer.plan, answer.plan.scale.machine
-    pretrainings, evaluations = _count_kinds(made)
+    plan, machine = estimate.plan, estimate.plan.scale.machine
+    pretrainings, evaluations = _count_kinds(plan)
     return {
-        "profile": made.profile,
+        "profile": plan.profile,
         "machine": {
             "device": machine.device,
             "memory_gb": machine.memory_gb,
@@ -342,40 +347,40 @@ def _estimate_json(answer: _Estimate) -> dict[str, Any]:
         },
         "speeds": [
             {**form._asdict(), "tflops": speed.tflops, "measured_runs": speed.runs}
-            for form, speed in _expected_speeds(made).items()
+            for form, speed in _expected_speeds(plan).items()
         ],
         "pretrainings": pretrainings,
         "evaluations": evaluations,
-        "shared": made.shared,
-        "done": _count_finished(made.runs),
-        "to_run": len(made.missing),
-        "gpu_hours": hours(made.missing),
+        "shared": plan.shared,
+        "done": _count_finished(plan.runs),
+        "to_run": len(plan.missing),
+        "gpu_hours": hours(plan.missing),
         "disk": {
-            "kept_bytes": kept_bytes(answer.todo),
-            "peak_bytes": peak_bytes(answer.todo, answer.cluster or ONE_AT_A_TIME),
+            "kept_bytes": kept_bytes(estimate.todo),
+            "peak_bytes": peak_bytes(estimate.todo, estimate.cluster or ONE_AT_A_TIME),
         },
-        "tables": [_table_json(one) for one in zip(answer.expansions, answer.tables, strict=True)],
-        "budget": None if answer.purchase is None else _budget_json(answer.purchase),
-        "cluster": None if answer.cluster is None else _cluster_json(answer.todo, answer.cluster),
-        "photographs": [asdict(one) for one in made.stored()],
-        "runs": [_run_json(run, made) for run in made.runs],
+        "tables": [_table_json(entry) for entry in zip(estimate.expansions, estimate.tables, strict=True)],
+        "budget": None if estimate.purchase is None else _budget_json(estimate.purchase),
+        "cluster": None if estimate.cluster is None else _cluster_json(estimate.todo, estimate.cluster),
+        "photographs": [asdict(entry) for entry in plan.stored()],
+        "runs": [_run_json(run, plan) for run in plan.runs],
     }
 
 
 def _table_json(declared: tuple[Expansion, Completion]) -> dict[str, Any]:
-    expansion, one = declared
+    expansion, completion = declared
     return {
-        "table": one.table,
+        "table": completion.table,
         "cells": len(expansion.cells),
         "seeds": len(expansion.seeds),
-        "runs": len(one.runs),
-        "done": _count_finished(one.runs),
-        "to_run": len(one.missing),
-        "gpu_hours": hours(one.missing),
-        "kept_bytes": kept_bytes(one.missing),
-        "beyond_to_run": len(one.beyond),
-        "beyond_gpu_hours": hours(one.beyond),
-        "beyond_kept_bytes": kept_bytes(one.beyond),
+        "runs": len(completion.runs),
+        "done": _count_finished(completion.runs),
+        "to_run": len(completion.missing),
+        "gpu_hours": hours(completion.missing),
+        "kept_bytes": kept_bytes(completion.missing),
+        "beyond_to_run": len(completion.beyond),
+        "beyond_gpu_hours": hours(completion.beyond),
+        "beyond_kept_bytes": kept_bytes(completion.beyond),
     }
 
 
@@ -384,16 +389,17 @@ def _budget_json(purchase: Purchase) -> dict[str, Any]:
         "gpu_hours": purchase.budget,
         "spent_gpu_hours": hours(purchase.runs),
         "bought": [
-            {"table": one.table, "to_run": len(one.beyond), "gpu_hours": hours(one.beyond)} for one in purchase.bought
+            {"table": completion.table, "to_run": len(completion.beyond), "gpu_hours": hours(completion.beyond)}
+            for completion in purchase.bought
         ],
         "left_out": [
             {
-                "table": one.table,
-                "to_run": len(one.beyond),
-                "gpu_hours": hours(one.beyond),
-                "short_gpu_hours": hours(one.beyond) - purchase.over,
+                "table": completion.table,
+                "to_run": len(completion.beyond),
+                "gpu_hours": hours(completion.beyond),
+                "short_gpu_hours": hours(completion.beyond) - purchase.over,
             }
-            for one in purchase.left
+            for completion in purchase.left
         ],
     }
 
@@ -409,9 +415,9 @@ def _cluster_json(todo: Sequence[Planned], cluster: Cluster) -> dict[str, Any]:
     }
 
 
-def _run_json(run: Planned, made: Plan) -> dict[str, Any]:
-    memory_gb = made.scale.machine.memory_gb
-    gpus, gigabytes = fewest_gpus(made, run, memory_gb) if memory_gb else (None, None)
+def _run_json(run: Planned, plan: Plan) -> dict[str, Any]:
+    memory_gb = plan.scale.machine.memory_gb
+    gpus, gigabytes = fewest_gpus(plan, run, memory_gb) if memory_gb else (None, None)
     return {
         "key": run.key,
         "kind": run.kind,

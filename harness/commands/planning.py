@@ -31,11 +31,11 @@ def plan_runs(
     """
     file, document = read_profile(profile)
     machine = machine_named(gpu, "--gpu") if gpu else machine_named(file.machine, document.where("machine"))
-    made = make_plan(expansions, site.runs, Scale(machine, speeds(site.runs, machine) if measured else {}))
-    for run in made.runs:
+    plan = make_plan(expansions, site.runs, Scale(machine, speeds(site.runs, machine) if measured else {}))
+    for run in plan.runs:
         if run.status == "unreadable":
             _warn_of_unreadable_record(run.key, site)
-    return with_sharing(made, site.gpu_share)
+    return with_sharing(plan, site.gpu_share)
 
 
 def warn_of_changed_code(plan: Plan) -> None:
@@ -63,18 +63,18 @@ def plan_all_tables(site: Site) -> list[Plan]:
     seeds = _recorded_seeds(site.runs)
     plans = []
     for profile in profile_names():
-        own = [name for name in sweep_names() if (sweep_folder(name) / profile).is_dir()]
-        expansions = [expand(table, profile, also=seeds) for table in (*table_ids(), *own)]
+        sweeps = [name for name in sweep_names() if (sweep_folder(name) / profile).is_dir()]
+        expansions = [expand(table, profile, also=seeds) for table in (*table_ids(), *sweeps)]
         plans.append(plan_runs(expansions, profile, site, measured=False))
     return plans
 
 
 def _recorded_seeds(runs: Runs) -> set[int]:
     """Return the seeds of all runs that ever started; users may have requested more seeds than a table declares."""
-    found = set()
+    seeds = set()
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         with suppress(RecordError):
             record = runs.read(key)
             seed = record.spec.get("seed") if record else None
-            found |= {seed} if isinstance(seed, int) else set()
-    return found
+            seeds |= {seed} if isinstance(seed, int) else set()
+    return seeds

@@ -73,15 +73,15 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
 def _publish_results(profile: str, licence: str, out: Path) -> None:
     from harness.reporting.cards import render_results_card  # noqa: PLC0415  # imports jinja2
 
-    request, site = parse_table_names([]), read_site()
-    expansions = expand_tables(request, profile, None)
-    layouts = read_layouts(request, expansions)
+    selection, site = parse_table_names([]), read_site()
+    expansions = expand_tables(selection, profile, None)
+    layouts = read_layouts(selection, expansions)
     plan = plan_runs(expansions, profile, site, measured=False)
     results, prepared = sync_and_read_results(plan, site), inspect_datasets(layouts, profile, site, None)
-    target = ReportDestination(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
-    render_report(request, layouts, expansions, profile, results, {}, prepared, target)
+    destination = ReportDestination(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
+    render_report(selection, layouts, expansions, profile, results, {}, prepared, destination)
     write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
-    card = render_results_card((layouts[table] for table in request.tables), profile, current_commit(), licence)
+    card = render_results_card((layouts[table] for table in selection.tables), profile, current_commit(), licence)
     write_whole(out / "README.md", card.encode())
     print_line(
         f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz"

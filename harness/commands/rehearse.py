@@ -46,9 +46,9 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
     real = read_site()
     check_writable(real)
     check_built(report_folder(f"{profile}-rehearsal"))
-    request = parse_table_names(names)
-    whole = filter_cells(expand_tables(request, profile, seeds=None), cell)
-    once = filter_cells(expand_tables(request, profile, seeds=1), cell)
+    selection = parse_table_names(names)
+    whole = filter_cells(expand_tables(selection, profile, seeds=None), cell)
+    once = filter_cells(expand_tables(selection, profile, seeds=1), cell)
     short = rehearsed(once)
     if not short:
         raise ConfigError(f"no runs are declared for {', '.join(names)}, so there is nothing to rehearse")
@@ -61,9 +61,9 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
         runs = Rehearsed(plan_runs(whole, profile, real), stand_ins(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site)
         tables = build_tables(
-            read_layouts(request, short), short, profile, sync_and_read_results(plan, site), PreparedDatasets()
+            read_layouts(selection, short), short, profile, sync_and_read_results(plan, site), PreparedDatasets()
         )
-        for table in request.tables:
+        for table in selection.tables:
             write_table(tables[table], report_folder(f"{profile}-rehearsal"))
         records = {run.key: record for run in plan.runs if (record := site.runs.read(run.key)) is not None}
         _print_speeds(plan, records, gpus.memory_gb)
@@ -140,10 +140,10 @@ def _execute_short_runs(plan: Plan, runs: Rehearsed, site: Site) -> tuple[list[s
 def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | None) -> None:
     """Print the state and speed of each short run, and the fraction of time in which it waited for images."""
     held = f"GPU GB (of {memory_gb:.0f})" if memory_gb else "GPU GB"
-    shown = text_table(["run", "state"], ["devices", held, "s/update", "images/s", "waiting"])
+    table = text_table(["run", "state"], ["devices", held, "s/update", "images/s", "waiting"])
     for run in plan.runs:
-        shown.add_row(title(run), *_speed_row(run, records.get(run.key)))
-    print_table(shown)
+        table.add_row(title(run), *_speed_row(run, records.get(run.key)))
+    print_table(table)
 
 
 def _speed_row(run: Planned, record: Record | None) -> list[str]:

@@ -56,7 +56,7 @@ def report_folder(name: str) -> Path:
 
 
 def render_report_from_home(
-    request: TableSelection,
+    selection: TableSelection,
     layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     plan: Plan,
@@ -67,7 +67,7 @@ def render_report_from_home(
     prepared = inspect_datasets(layouts, profile, site, plan)
     warn_of_changed_code(plan)
     render_report(
-        request,
+        selection,
         layouts,
         expansions,
         profile,
@@ -79,75 +79,77 @@ def render_report_from_home(
     return prepared
 
 
-def check_report_folders(request: TableSelection, folder: Path) -> None:
+def check_report_folders(selection: TableSelection, folder: Path) -> None:
     """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
-    own = set(request.tables).intersection(sweep_names())
-    for name in own:
+    sweeps = set(selection.tables).intersection(sweep_names())
+    for name in sweeps:
         check_built(sweep_folder(name) / folder.name)
-    if request.figures or own != set(request.tables):
+    if selection.figures or sweeps != set(selection.tables):
         check_built(folder)
 
 
-def read_layouts(request: TableSelection, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:
+def read_layouts(selection: TableSelection, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:
     """Return the layouts of the requested tables, and of the tables whose numbers the requested figures show.
 
     The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
     """
-    read = (table for figure in request.figures for table in read_figure_layout(figure)[0].table_ids())
-    known, own = table_ids(), {one.table: one for one in expansions if one.own}
+    in_figures = (table for figure in selection.figures for table in read_figure_layout(figure)[0].table_ids())
+    known, sweeps = table_ids(), {expansion.table: expansion for expansion in expansions if expansion.own}
     return {
-        table: build_sweep_layout(*read_sweep(declaration(table)), own[table])
-        if table in own
+        table: build_sweep_layout(*read_sweep(declaration(table)), sweeps[table])
+        if table in sweeps
         else read_table_layout(table, declared_cells(table) if table in known else ())
-        for table in dict.fromkeys((*request.tables, *read))
+        for table in dict.fromkeys((*selection.tables, *in_figures))
     }
 
 
 def render_report(
-    request: TableSelection,
+    selection: TableSelection,
     layouts: Mapping[str, TableLayout],
     expansions: Sequence[Expansion],
     profile: str,
     results: Results,
-    under_way: Mapping[str, float],
+    progress: Mapping[str, float],
     prepared: PreparedDatasets,
-    target: ReportDestination,
+    destination: ReportDestination,
 ) -> None:
     """Write and print the tables and draw the figures.
 
     If all tables and figures were requested, write the HTML page too.
     """
-    check_report_folders(request, target.folder)
+    check_report_folders(selection, destination.folder)
     claims = read_claims()
     built = build_tables(layouts, expansions, profile, results, prepared)
-    changed = {one.table: _cells_using(one, target.changed) for one in expansions}
+    changed = {candidate.table: _cells_using(candidate, destination.changed) for candidate in expansions}
     tables = {
-        name: replace(_with_agreement(table, claims), origin=target.origin, changed_code_cells=changed.get(name, ()))
+        name: replace(
+            _with_agreement(table, claims), origin=destination.origin, changed_code_cells=changed.get(name, ())
+        )
         for name, table in built.items()
     }
-    for table in request.tables:
-        own = not tables[table].layout.has_paper
-        folder = sweep_folder(table) / target.folder.name if own else target.folder
+    for table in selection.tables:
+        is_sweep = not tables[table].layout.has_paper
+        folder = sweep_folder(table) / destination.folder.name if is_sweep else destination.folder
         written = write_table(tables[table], folder)
         print_line("")
         for line in render_markdown(tables[table]).split("\n"):
             print_line(line)
-        if own:
-            expansion = next(one for one in expansions if one.table == table)
-            written += _write_sweep(tables[table], expansion, results, under_way, folder)
+        if is_sweep:
+            expansion = next(candidate for candidate in expansions if candidate.table == table)
+            written += _write_sweep(tables[table], expansion, results, progress, folder)
         print_line(f"written: {_format_paths(written)}")
     curves = CurveReader(results, expansions)
-    figures = {figure: write_figure(figure, tables, curves, target.folder) for figure in request.figures}
+    figures = {figure: write_figure(figure, tables, curves, destination.folder) for figure in selection.figures}
     drawn = {figure: written for figure, written in figures.items() if written}
     for written in drawn.values():
         print_line(f"drawn: {_format_paths(written)}")
     if empty := [figure for figure in figures if figure not in drawn]:
         print_line(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
-    if request.everything:
-        papers = tuple(tables[table] for table in request.tables)
-        figures_of = [(figure, read_figure_layout(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
-        agreement = _draw_agreement(papers, target.folder)
-        page = _write_page(target.folder, papers, expansions, figures_of, results, under_way, claims, agreement)
+    if selection.everything:
+        papers = tuple(tables[table] for table in selection.tables)
+        drawings = [(figure, read_figure_layout(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
+        agreement = _draw_agreement(papers, destination.folder)
+        page = _write_page(destination.folder, papers, expansions, drawings, results, progress, claims, agreement)
         print_line(f"page: {_format_paths([page])}")
 
 
@@ -187,7 +189,7 @@ def _with_agreement(table: Table, claims: Sequence[Claim]) -> Table:
 
 
 def _write_sweep(
-    table: Table, expansion: Expansion, results: Results, under_way: Mapping[str, float], folder: Path
+    table: Table, expansion: Expansion, results: Results, progress: Mapping[str, float], folder: Path
 ) -> list[Path]:
     """Draw the figure of a sweep, and write a page that shows its table, figure and learning curves."""
     from harness.reporting.figures.sweep_figure import render_sweep_figure  # noqa: PLC0415  # matplotlib is slow to import
@@ -196,7 +198,7 @@ def _write_sweep(
     for path, content in files.items():
         write_whole(path, content)
     figures = [(table.layout.name, table.caption, path) for path in files if path.suffix == ".svg"]
-    return [*files, _write_page(folder, (table,), [expansion], figures, results, under_way, ())]
+    return [*files, _write_page(folder, (table,), [expansion], figures, results, progress, ())]
 
 
 def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
@@ -217,7 +219,7 @@ def _write_page(
     expansions: Sequence[Expansion],
     figures: Sequence[tuple[str, str, Path]],
     results: Results,
-    under_way: Mapping[str, float],
+    progress: Mapping[str, float],
     claims: Sequence[Claim],
     agreement: Path | None = None,
 ) -> Path:
@@ -232,7 +234,7 @@ def _write_page(
         results=results,
         figures=tuple(FigureFile(figure=name, caption=caption, path=path) for name, caption, path in figures),
         judgements=tuple(judge_claim(claim, evidence) for claim in claims),
-        run_progress=under_way,
+        run_progress=progress,
         agreement=agreement,
     )
     return write_page(page, folder)

@@ -51,26 +51,33 @@ def report(names: Sequence[str], profile: str, seeds: int | None, source: str | 
         if "://" in source:
             return _report_from(names, profile, seeds, source)
         return run_limited(_report_from, names, profile, seeds, source, room=room_for(Path(source)), files=source)
-    request = parse_table_names(names)
-    expansions = expand_tables(request, profile, seeds)
+    selection = parse_table_names(names)
+    expansions = expand_tables(selection, profile, seeds)
     site = read_site()
     plan = plan_runs(expansions, profile, site, measured=False)
-    render_report_from_home(request, read_layouts(request, expansions), expansions, plan, profile, site)
+    render_report_from_home(selection, read_layouts(selection, expansions), expansions, plan, profile, site)
     return 0
 
 
 def _report_from(names: Sequence[str], profile: str, seeds: int | None, source: str) -> int:
     """Render tables and figures from `source`, which is a results file or the address of an MLflow store."""
-    request = parse_table_names(names)
-    expansions = expand_tables(request, profile, seeds)
-    layouts, site = read_layouts(request, expansions), read_site()
+    selection = parse_table_names(names)
+    expansions = expand_tables(selection, profile, seeds)
+    layouts, site = read_layouts(selection, expansions), read_site()
     results, name, origin = _read_source(source)
     records = (results.record(key) for expansion in expansions for key in expansion.runs())
-    changed = frozenset(one.key for one in records if one and by_other_code(one))
+    changed = frozenset(record.key for record in records if record and by_other_code(record))
     # use a separate folder, so that the tables made from the user's own runs are not overwritten
-    target = ReportDestination(report_folder(f"{profile}-from-{name}"), origin, changed)
+    destination = ReportDestination(report_folder(f"{profile}-from-{name}"), origin, changed)
     render_report(
-        request, layouts, expansions, profile, results, {}, inspect_datasets(layouts, profile, site, None), target
+        selection,
+        layouts,
+        expansions,
+        profile,
+        results,
+        {},
+        inspect_datasets(layouts, profile, site, None),
+        destination,
     )
     return 0
 

@@ -38,9 +38,9 @@ def read_results_without_sync(plan: Plan, site: Site) -> Results:
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
     began, store = site.runs.began(keys), MemoryStore(site.tracking_uri)
     try:
-        found = open_store(site).find(began, began)
+        in_mlflow = open_store(site).find(began, began)
         # if a run has both a record and a copy in MLflow, the record is used
-        store.runs |= {key: replace(stored, stamp="") for key, stored in found.items()}
+        store.runs |= {key: replace(stored, stamp="") for key, stored in in_mlflow.items()}
     except StoreError as error:
         print_warning(f"{error}; reporting from {site.runs.path}")
     sync(site.runs, store, keys, warn=print_warning)
@@ -59,7 +59,7 @@ def sync_to_mlflow(
     verify: bool = False,
     keys: list[str] | None = None,
 ) -> tuple[list[str], dict[str, Stored]]:
-    labels = {key: own for plan in plans for key, own in plan.labels().items()}
+    labels = {key: run_labels for plan in plans for key, run_labels in plan.labels().items()}
     try:
         return sync_cached(site.runs, store, keys or site.runs.keys(), labels, print_warning, rebuild, verify)
     except StoreError as error:

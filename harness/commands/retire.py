@@ -27,10 +27,10 @@ def retire(address: str, profile: str, reason: str) -> int:
     """Retire a run, so that tables leave it out; the next sweep that needs the run trains it again."""
     site = read_site()
     retired = garbage_collection.retire(site.runs, resolve_run_key(address, profile, site.runs), reason)
-    for one in retired:
-        print_line(f"retired {one.kind} {one.key}")
+    for record in retired:
+        print_line(f"retired {record.kind} {record.key}")
     try:
-        sync(site.runs, open_store(site), [one.key for one in retired], warn=print_warning)
+        sync(site.runs, open_store(site), [record.key for record in retired], warn=print_warning)
     except StoreError as error:
         raise ConfigError(f"{error}; the runs are retired here, and `harness sync` updates MLflow later") from None
     return 0

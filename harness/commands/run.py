@@ -51,17 +51,17 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     started = time.monotonic()
     site = read_site()
     check_writable(site)
-    request = parse_table_names(names)
-    check_report_folders(request, report_folder(profile))
-    expansions = expand_tables(request, profile, seeds)
+    selection = parse_table_names(names)
+    check_report_folders(selection, report_folder(profile))
+    expansions = expand_tables(selection, profile, seeds)
     chosen = filter_cells(expansions, cell)
-    layouts = read_layouts(request, expansions)
+    layouts = read_layouts(selection, expansions)
     plan = plan_runs(chosen, profile, site)
     if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
-        for one in changed:
+        for entry in changed:
             # `retire` marks the run and its evaluations as invalid, so that the next plan contains them again
-            retire(site.runs, one.key, "its code has changed since then")
-        print_line(f"to be repeated: {', '.join(title(one) for one in changed)}")
+            retire(site.runs, entry.key, "its code has changed since then")
+        print_line(f"to be repeated: {', '.join(title(entry) for entry in changed)}")
         plan = plan_runs(chosen, profile, site)
     whole = plan_runs(expansions, profile, site, measured=False) if cell else plan
     ready = ensure_datasets(plan, table10_datasets(layouts, profile).values(), site)
@@ -70,19 +70,19 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
         outcome = _execute_missing(ready, site)
         records = _read_records(ready, site)
         _print_problems(ready, site, outcome, records)
-        if any(one.own for one in expansions):  # a search has stopped some trainings, and its table says which
-            expansions = expand_tables(request, profile, seeds)
-            layouts = read_layouts(request, expansions)
+        if any(entry.own for entry in expansions):  # a search has stopped some trainings, and its table says which
+            expansions = expand_tables(selection, profile, seeds)
+            layouts = read_layouts(selection, expansions)
     else:
         left = f"{len(plan.missing)} wait for data" if plan.missing else "nothing is left to run"
         print_line(f"{sum(run.finished for run in plan.runs)} of {len(plan.runs)} runs are finished; {left}")
     swept = time.monotonic()
-    prepared = render_report_from_home(request, layouts, expansions, whole, profile, site)
+    prepared = render_report_from_home(selection, layouts, expansions, whole, profile, site)
     if outcome is not None:
         _print_times(records.values(), outcome, {"data": ready_s, "report": time.monotonic() - swept})
     failed = outcome is not None and bool(outcome.failed or outcome.skipped)
-    bad = any(_has_failed(one, site) for one in plan.runs)
-    asked = {(one.table, cell) for one in chosen for cell in one.cells}
+    bad = any(_has_failed(entry, site) for entry in plan.runs)
+    asked = {(entry.table, cell) for entry in chosen for cell in entry.cells}
     lacks_data = any(where in asked or where[0] == IMAGE_COUNT_TABLE for where in prepared.commands)
     return 1 if failed or bad or lacks_data else 0
 
@@ -100,7 +100,7 @@ def _execute_missing(plan: Plan, site: Site) -> Outcome:
 
 def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
     """Return the records of the runs that were just executed, by run key; warn once if some records cannot be read."""
-    found, errors = {}, []
+    records, errors = {}, []
     for run in plan.missing:
         try:
             record = site.runs.read(run.key)
@@ -108,11 +108,11 @@ def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
             errors.append(error)
             continue
         if record is not None:
-            found[run.key] = record
+            records[run.key] = record
     if errors:
         lost = f"{len(errors)} of {len(plan.missing)} records cannot be read ({errors[0]})"
         print_warning(f"{lost}; notes and times of these runs are left out")
-    return found
+    return records
 
 
 def _has_failed(run: Planned, site: Site) -> bool:

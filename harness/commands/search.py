@@ -113,18 +113,20 @@ def search(
     options = SweepOptions(**of_sweep)
     if options.what is None:
         return list_sweeps()
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "over": parse_setting_values("--over", over),
         "algorithm": algorithm,
         "scheduler": scheduler,
     }
-    told |= {"seeds": seeds, "trials": trials, "budget_gpu_hours": budget_gpu_hours}
-    told |= {"budget_hours": budget_hours, "metric": metric}
-    told = {name: value for name, value in told.items() if value}
+    fields |= {"seeds": seeds, "trials": trials, "budget_gpu_hours": budget_gpu_hours}
+    fields |= {"budget_hours": budget_hours, "metric": metric}
+    fields = {name: value for name, value in fields.items() if value}
     if options.what in sweep_names():
-        name = _update_search(options, told)
+        name = _update_search(options, fields)
     else:
-        name = declare_search({**options.declaration(), "search": {"over": {}, **told}}, options.name, options.profile)
+        name = declare_search(
+            {**options.declaration(), "search": {"over": {}, **fields}}, options.name, options.profile
+        )
     return plan_or_run(name, options, run_search)
 
 
@@ -137,9 +139,9 @@ def run_search(name: str, profile: str) -> int:
             return _test_best(name, profile)
 
 
-def declare_search(told: Mapping[str, Any], name: str | None, profile: str) -> str:
+def declare_search(fields: Mapping[str, Any], name: str | None, profile: str) -> str:
     """Declare a search with its first combinations, and return its name; if it exists already, it is continued."""
-    declared, document = compose_sweep(told, name)
+    declared, document = compose_sweep(fields, name)
     asked = _search_settings(declared)
     path = declaration(declared.sweep)
     if path.exists():
@@ -152,20 +154,20 @@ def declare_search(told: Mapping[str, Any], name: str | None, profile: str) -> s
     return save_sweep(declared, document, profile)
 
 
-def _update_search(options: SweepOptions, told: Mapping[str, Any]) -> str:
+def _update_search(options: SweepOptions, fields: Mapping[str, Any]) -> str:
     """Return the name of an existing search, after changing its number of trials, budget or seeds if requested."""
     name = str(options.what)
     declared, document = read_sweep(declaration(name))
     if declared.search is None:
         raise ConfigError(f"'{name}' is a sweep, whose values are listed; `harness sweep {name}` continues it")
-    if (set(told) - {"trials", "budget_gpu_hours", "budget_hours", "seeds"}) or len(options.declaration()) > 1:
+    if (set(fields) - {"trials", "budget_gpu_hours", "budget_hours", "seeds"}) or len(options.declaration()) > 1:
         changeable = "--trials, --budget-gpu-hours, --budget-hours and --seeds"
         raise ConfigError(f"search '{name}' exists, and only {changeable} can be changed; name a recipe instead")
-    budget = {"budget_gpu_hours": None} if "trials" in told else {}  # a number of trials replaces a budget
-    changed = replace(declared, search=replace(declared.search, **{**budget, **told}))
+    budget = {"budget_gpu_hours": None} if "trials" in fields else {}  # a number of trials replaces a budget
+    changed = replace(declared, search=replace(declared.search, **{**budget, **fields}))
     if changed != declared:
         write_sweep(changed, method_files(declared, document))
-    if "budget_hours" in told:  # the trainings for which there was no time get another chance
+    if "budget_hours" in fields:  # the trainings for which there was no time get another chance
         begun = {key: updates for key, updates in stopped_early(name, options.profile).items() if updates}
         write_json(stopped_file(name, options.profile), begun)
     # new combinations depend on the results of all earlier ones, so an interrupted search finishes those first
@@ -194,7 +196,7 @@ def _check_metric_is_reported(declared: SweepFile, document: SweepDocument, prof
 
 def _values_by_setting(tried: Sequence[Mapping[str, Any]]) -> dict[str, list[Any]]:
     """Return the values of each setting in all combinations, as `paired` contains them."""
-    return {setting: [one[setting] for one in tried] for setting in tried[0]}
+    return {setting: [combination[setting] for combination in tried] for setting in tried[0]}
 
 
 def _add_trials(name: str, profile: str) -> bool:
@@ -273,9 +275,9 @@ def _test_best(name: str, profile: str) -> int:
     )
     write_sweep(best, method_files(declared, document))
     print_line("")
-    found = ", ".join(f"{titles[setting]} {value}" for setting, value in values.items())
+    best_values = ", ".join(f"{titles[setting]} {value}" for setting, value in values.items())
     seeds = pluralize(search.seeds, "other seed")
-    print_line(f"best on held-out images: {found}; it is now trained with {seeds} and tested ({best.sweep})")
+    print_line(f"best on held-out images: {best_values}; it is now trained with {seeds} and tested ({best.sweep})")
     return run_sweep(best.sweep, profile)
 
 
@@ -284,10 +286,10 @@ def _best_trial(name: str, profile: str) -> int:
 
     Raises ConfigError if no training has succeeded.
     """
-    site, request = read_site(), parse_table_names([name])
-    expansions = expand_tables(request, profile, None)
+    site, selection = read_site(), parse_table_names([name])
+    expansions = expand_tables(selection, profile, None)
     results = read_results_without_sync(plan_runs(expansions, profile, site, measured=False), site)
-    table = build_tables(read_layouts(request, expansions), expansions, profile, results, PreparedDatasets())[name]
+    table = build_tables(read_layouts(selection, expansions), expansions, profile, results, PreparedDatasets())[name]
     layout = table.layout
     assert isinstance(layout, SweepLayout), "a search has the layout of a sweep"
     best = layout.rows[0]

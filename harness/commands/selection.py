@@ -35,12 +35,12 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
     """
     tables: list[str] = []
     figures: list[str] = []
-    own = sweep_names()
+    sweeps = sweep_names()
     for name in names or ["tables"]:
         if name in ("tables", "figures"):
             tables += table_layout_ids() if name == "tables" else []
             figures += figure_ids()
-        elif name in own:
+        elif name in sweeps:
             tables.append(name)
         elif name.startswith("figure"):
             figures += _matching_ids(name.removeprefix("figure"), figure_ids(), "figure")
@@ -49,32 +49,34 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
     return TableSelection(tuple(dict.fromkeys(tables)), tuple(dict.fromkeys(figures)), not names or "tables" in names)
 
 
-def _matching_ids(name: str, known: Sequence[str], what: str) -> list[str]:
-    parts = [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]
+def _matching_ids(name: str, known: Sequence[str], noun: str) -> list[str]:
+    parts = [known_id for known_id in known if known_id == name or (known_id[:-1] == name and known_id[-1].isalpha())]
     if not parts:
-        whole = [f"table{one}" for one in table_layout_ids()] + [f"figure{one}" for one in figure_ids()]
-        raise ConfigError(unknown(name, known, what, also=["tables", "figures", *whole, *sweep_names()]))
+        full_names = [f"table{known_id}" for known_id in table_layout_ids()] + [
+            f"figure{known_id}" for known_id in figure_ids()
+        ]
+        raise ConfigError(unknown(name, known, noun, also=["tables", "figures", *full_names, *sweep_names()]))
     return parts
 
 
-def expand_tables(request: TableSelection, profile: str, seeds: int | None) -> list[Expansion]:
+def expand_tables(selection: TableSelection, profile: str, seeds: int | None) -> list[Expansion]:
     """Return the runs of the requested tables, and of all cells in other tables that the requested figures show.
 
     Tables for which no runs are declared are left out.
     """
     known = declared_names()
-    found = {table: expand(table, profile, seeds) for table in request.tables if table in known}
-    for figure in request.figures:
-        shown = [
-            one
-            for one in read_figure_layout(figure)[0].cell_references()
-            if one.table in known and one.table not in request.tables
+    expansions = {table: expand(table, profile, seeds) for table in selection.tables if table in known}
+    for figure in selection.figures:
+        references = [
+            reference
+            for reference in read_figure_layout(figure)[0].cell_references()
+            if reference.table in known and reference.table not in selection.tables
         ]
-        for table in dict.fromkeys(one.table for one in shown):
-            cells = {one.cell for one in shown if one.table == table}
-            before = found[table].cells if table in found else ()
-            found[table] = _with_cells(expand(table, profile, seeds), cells.union(before))
-    return list(found.values())
+        for table in dict.fromkeys(reference.table for reference in references):
+            cells = {reference.cell for reference in references if reference.table == table}
+            before = expansions[table].cells if table in expansions else ()
+            expansions[table] = _with_cells(expand(table, profile, seeds), cells.union(before))
+    return list(expansions.values())
 
 
 def filter_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> list[Expansion]:
@@ -92,7 +94,7 @@ def filter_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> li
         if not (matches := fnmatch.filter(known, pattern)):
             raise ConfigError(f"--cell: {unknown(pattern, known, 'cell')}")
         kept.update(matches)
-    return [left for expansion in expansions if (left := _with_cells(expansion, kept)).cells]
+    return [filtered for expansion in expansions if (filtered := _with_cells(expansion, kept)).cells]
 
 
 def _with_cells(expansion: Expansion, cells: set[str]) -> Expansion:

@@ -27,14 +27,20 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
     """Print the progress of every run, no matter which process executes it."""
     site = read_site()
     expansions = filter_cells(expand_tables(parse_table_names(names), profile, seeds), cell)
-    made = plan_runs(expansions, profile, site)
-    warn_of_changed_code(made)
-    board = lines(made, site.runs)
+    plan = plan_runs(expansions, profile, site)
+    warn_of_changed_code(plan)
+    board = lines(plan, site.runs)
     if json:
         return print_json(
             [
-                {"key": x.run.key, "run": title(x.run), "state": x.status, "share": x.share, "eta_s": x.eta_s}
-                for x in board
+                {
+                    "key": line.run.key,
+                    "run": title(line.run),
+                    "state": line.status,
+                    "share": line.share,
+                    "eta_s": line.eta_s,
+                }
+                for line in board
             ]
         )
     for line in board:

@@ -94,14 +94,16 @@ def run_sweep(name: str, profile: str) -> int:
 
 def list_sweeps() -> int:
     """Print the name, recipe and number of cells of each sweep."""
-    made = text_table(["sweep", "recipe", "varied"], ["cells", "seeds"])
+    table = text_table(["sweep", "recipe", "varied"], ["cells", "seeds"])
     names = sweep_names()
     for name in names:
-        one, _ = read_sweep(declaration(name))
+        sweep_file, _ = read_sweep(declaration(name))
         cells = str(len(declared_cells(name)))
-        made.add_row(name, one.recipe or "-", ", ".join(varied(one).values()), cells, str(one.seeds))
+        table.add_row(
+            name, sweep_file.recipe or "-", ", ".join(varied(sweep_file).values()), cells, str(sweep_file.seeds)
+        )
     if names:
-        print_table(made)
+        print_table(table)
     else:
         print_line(
             "there are no sweeps yet; `harness sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99` makes one"
@@ -115,14 +117,14 @@ def _declare_from_options(options: SweepOptions) -> str | None:
     Return None if the user only wanted a file with the declaration.
     """
     assert options.what is not None, "the caller handles commands without arguments"
-    told = options.declaration()
+    fields = options.declaration()
     known = options.what in sweep_names()
     if known or options.what.endswith((".yaml", ".yml")):
-        if extra := ", ".join(OPTIONS[key] for key in told if key != "recipe"):
+        if extra := ", ".join(OPTIONS[key] for key in fields if key != "recipe"):
             raise ConfigError(f"{options.what} already says what to compare; leave out {extra}, or name a recipe")
         declared, document = read_sweep(declaration(options.what) if known else Path(options.what))
     else:
-        declared, document = compose_sweep(told, options.name)
+        declared, document = compose_sweep(fields, options.name)
     if options.write is None:
         return save_sweep(declared, document, options.profile)
     check_sweep(declared, document, options.profile)

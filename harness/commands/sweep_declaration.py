@@ -26,27 +26,27 @@ from harness.core.errors import ConfigError
 from harness.reporting.layouts.sweep_layout import build_sweep_layout
 
 
-def compose_sweep(told: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
+def compose_sweep(fields: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:
     """Return the sweep with the given declaration.
 
     By default, it is named after its recipes or encoders, its methods, its dataset and the varied settings; the name
     of a search ends in `search`. The paths of own methods are relative to the working directory.
     """
-    parts = [str(told["recipe"])] if "recipe" in told else ["evaluate", *told["encoders"]]
-    named = [*filter(None, [told.get("method")]), *told.get("beside", ())]
+    parts = [str(fields["recipe"])] if "recipe" in fields else ["evaluate", *fields["encoders"]]
+    named = [*filter(None, [fields.get("method")]), *fields.get("beside", ())]
     parts += [Path(name).stem if is_method(name) else name for name in named]
-    parts += [str(told["data"])] if told.get("data") else []
-    if told.get("method"):
-        told = {**told, "method": str(Path(told["method"]).resolve())}
-    if told.get("beside"):
-        told = {**told, "beside": [str(Path(one).resolve()) if is_method(one) else one for one in told["beside"]]}
-    over = told.get("search", {}).get("over", {})
-    settings = (*told.get("grid", ()), *told.get("paired", ()), *over)
+    parts += [str(fields["data"])] if fields.get("data") else []
+    if fields.get("method"):
+        fields = {**fields, "method": str(Path(fields["method"]).resolve())}
+    if fields.get("beside"):
+        fields = {**fields, "beside": [str(Path(row).resolve()) if is_method(row) else row for row in fields["beside"]]}
+    over = fields.get("search", {}).get("over", {})
+    settings = (*fields.get("grid", ()), *fields.get("paired", ()), *over)
     parts += [setting.rpartition(".")[2] for setting in settings]
     if over or len(parts) == 1:  # the name of the recipe alone is not allowed
         parts.append("search" if over else "sweep")
     name = name or "-".join(parts)
-    return read_sweep(declaration(name), typed=yaml.safe_dump({"sweep": name, **told}, sort_keys=False))
+    return read_sweep(declaration(name), typed=yaml.safe_dump({"sweep": name, **fields}, sort_keys=False))
 
 
 def save_sweep(declared: SweepFile, document: SweepDocument, profile: str) -> str:

@@ -39,19 +39,24 @@ class SweepOptions:
 
     def declaration(self) -> dict[str, Any]:
         """Return the declaration that the options describe; options that were not given are left out."""
-        told: dict[str, Any] = {"recipe": self.what, "evaluate": self.evaluate, "seeds": self.seeds, "data": self.data}
-        told |= {
+        fields: dict[str, Any] = {
+            "recipe": self.what,
+            "evaluate": self.evaluate,
+            "seeds": self.seeds,
+            "data": self.data,
+        }
+        fields |= {
             "grid": parse_setting_values("--grid", self.grid),
             "paired": parse_setting_values("--paired", self.paired),
         }
-        told |= {
+        fields |= {
             "set": {
                 setting: _unwrap_single(values) for setting, values in parse_setting_values("--set", self.set).items()
             }
         }
-        told |= {"values": "paper" if self.paper_scale else None, "test": self.test, "method": self.method}
-        told["beside"] = list(self.beside)
-        return {key: value for key, value in told.items() if value}
+        fields |= {"values": "paper" if self.paper_scale else None, "test": self.test, "method": self.method}
+        fields["beside"] = list(self.beside)
+        return {key: value for key, value in fields.items() if value}
 
 
 def add_settings(parser: ArgumentParser, options: dict[str, str]) -> None:
@@ -83,18 +88,18 @@ def _setting_and_values(text: str) -> tuple[str, str]:
     return setting, values
 
 
-def parse_setting_values(option: str, told: Sequence[tuple[str, str]]) -> dict[str, Any]:
+def parse_setting_values(option: str, typed: Sequence[tuple[str, str]]) -> dict[str, Any]:
     """Return the values that were typed for each setting: a list of values, or a range such as `log:0.01:1:5`."""
-    found: dict[str, Any] = {}
-    for setting, text in told:
-        if setting in found:
+    values_by_setting: dict[str, Any] = {}
+    for setting, text in typed:
+        if setting in values_by_setting:
             raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
         try:
             values = [_parse_number(value) for value in yaml.safe_load(f"[{text}]")]
         except yaml.YAMLError:
             raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
-        found[setting] = text if ":" in text else values
-    return found
+        values_by_setting[setting] = text if ":" in text else values
+    return values_by_setting
 
 
 def _parse_number(value: Any) -> Any:

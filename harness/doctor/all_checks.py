@@ -31,41 +31,44 @@ def list_checks(plan: Future[Plan], machine: str, counted: Collection[str], site
     are counted in Table 10.
     """
     scratch = Path(site.scratch) if site.scratch else None
-    question = NodeCheckSettings(machine=machine, scratch=scratch)
+    settings = NodeCheckSettings(machine=machine, scratch=scratch)
     return [
         Check("python", check_python_version, SETUP_REMEDY),
         Check("packages", check_packages, SETUP_REMEDY),
         Check("images", check_decoder, SETUP_REMEDY),
         Check("checkout", check_checkout, "check whether `git status` responds"),
-        *_node_checks(question, plan, site),
+        *_node_checks(settings, plan, site),
         Check("runs", lambda: _check_run_states(plan.result()), STORAGE_REMEDY),
         Check("disk", lambda: check_free_space(plan.result(), site), STORAGE_REMEDY),
         Check("datasets", lambda: check_datasets(plan.result(), counted, site), STORAGE_REMEDY),
     ]
 
 
-def _node_checks(question: NodeCheckSettings, plan: Future[Plan], site: Site) -> list[Check]:
+def _node_checks(settings: NodeCheckSettings, plan: Future[Plan], site: Site) -> list[Check]:
     """Return the checks of every node of the Ray cluster; if no cluster is set, return the checks of this machine."""
-    told = "check the cluster with `ray status`"
+    remedy = "check the cluster with `ray status`"
     if site.ray_address in (None, "local"):
         folders = {"HARNESS_HOME": site.home, "HARNESS_DATA": site.data}
-        stored = [
+        storage = [
             Check(name, partial(check_local_folder, name, folder), STORAGE_REMEDY) for name, folder in folders.items()
         ]
-        found: Future[ClusterReport] = run_in_thread(check_local_ray)
-        fed = Check(
+        report: Future[ClusterReport] = run_in_thread(check_local_ray)
+        throughput = Check(
             feeding.THROUGHPUT_CHECK, lambda: feeding.check_throughput(_throughput_if_known(plan, site)), STORAGE_REMEDY
         )
-        ray = Check("ray", lambda: found.result().findings, SETUP_REMEDY)
-        first = [*stored, *local_checks(question, cluster=False), fed, ray]
+        ray = Check("ray", lambda: report.result().findings, SETUP_REMEDY)
+        first = [*storage, *local_checks(settings, cluster=False), throughput, ray]
         seconds = CHECK_TIMEOUT_S
     else:
         seconds = PROBE_TIMEOUT_S + CHECK_TIMEOUT_S
-        found = run_in_thread(
-            lambda: check_ray_cluster(site, replace(question, appetite=_throughput_if_known(plan, site)))
+        report = run_in_thread(
+            lambda: check_ray_cluster(site, replace(settings, appetite=_throughput_if_known(plan, site)))
         )
-        first = [Check("ray", lambda: found.result().findings, told, seconds)]
-    return [*first, Check("room", lambda: check_runs_fit(plan.result(), site, found.result().resources), told, seconds)]
+        first = [Check("ray", lambda: report.result().findings, remedy, seconds)]
+    return [
+        *first,
+        Check("room", lambda: check_runs_fit(plan.result(), site, report.result().resources), remedy, seconds),
+    ]
 
 
 def _throughput_if_known(plan: Future[Plan], site: Site) -> feeding.RequiredThroughput | None:
@@ -82,7 +85,9 @@ def _throughput_if_known(plan: Future[Plan], site: Site) -> feeding.RequiredThro
 def _check_run_states(plan: Plan) -> CheckResult:
     """Report how many runs are finished, missing, and in each other state."""
     states = Counter(run.status for run in plan.runs)
-    found = ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none requested"
+    summary = ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none requested"
     if states["unreadable"]:
-        return warn("runs", found, "`harness status` lists the unreadable runs; delete their folders to run them again")
-    return ok("runs", found)
+        return warn(
+            "runs", summary, "`harness status` lists the unreadable runs; delete their folders to run them again"
+        )
+    return ok("runs", summary)

@@ -36,18 +36,18 @@ class ClusterReport:
     findings: list[CheckResult]
 
 
-def check_ray_cluster(site: Site, question: NodeCheckSettings) -> ClusterReport:
+def check_ray_cluster(site: Site, settings: NodeCheckSettings) -> ClusterReport:
     """Check the nodes of a cluster from a separate process, because a connection to Ray may hang for ever."""
     folders = {"HARNESS_HOME": site.home, "HARNESS_DATA": site.data}
-    request = pickle.dumps((site.ray_address, folders, question))
-    ran = subprocess.run(PROBE_COMMAND, input=request, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)
-    if ran.returncode == -signal.SIGALRM:
-        found = f"RAY_ADDRESS={site.ray_address}: the port is open, but Ray does not respond"
-        return ClusterReport(resources=[], findings=[fail("ray", found, "check Ray's head node")])
-    if ran.returncode:
-        last_line = (ran.stderr.decode(errors="replace").strip() or "no output").splitlines()[-1]
-        raise ConfigError(f"checking the nodes failed with exit code {ran.returncode}: {last_line}")
-    cluster: ClusterReport = pickle.loads(ran.stdout)  # noqa: S301  # written by our own process
+    request = pickle.dumps((site.ray_address, folders, settings))
+    process = subprocess.run(PROBE_COMMAND, input=request, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)
+    if process.returncode == -signal.SIGALRM:
+        summary = f"RAY_ADDRESS={site.ray_address}: the port is open, but Ray does not respond"
+        return ClusterReport(resources=[], findings=[fail("ray", summary, "check Ray's head node")])
+    if process.returncode:
+        last_line = (process.stderr.decode(errors="replace").strip() or "no output").splitlines()[-1]
+        raise ConfigError(f"checking the nodes failed with exit code {process.returncode}: {last_line}")
+    cluster: ClusterReport = pickle.loads(process.stdout)  # noqa: S301  # written by our own process
     return cluster
 
 
@@ -57,10 +57,10 @@ def check_local_ray() -> ClusterReport:
         version = importlib.metadata.version("ray")
     except importlib.metadata.PackageNotFoundError:
         return ClusterReport(resources=[], findings=[fail("ray", "Ray is not installed", SETUP_REMEDY)])
-    seen = gpus_seen()
-    has = {"CPU": float(cores()), "GPU": float(len(seen))} | reported_resources(seen)
-    found = f"Ray {version}; a sweep starts a local Ray with {has['CPU']:g} CPU and {has['GPU']:g} GPU"
-    return ClusterReport(resources=[has], findings=[ok("ray", found)])
+    gpus = gpus_seen()
+    resources = {"CPU": float(cores()), "GPU": float(len(gpus))} | reported_resources(gpus)
+    summary = f"Ray {version}; a sweep starts a local Ray with {resources['CPU']:g} CPU and {resources['GPU']:g} GPU"
+    return ClusterReport(resources=[resources], findings=[ok("ray", summary)])
 
 
 def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckResult:
@@ -76,7 +76,7 @@ def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckRes
         return failed("room", error, "check HARNESS_WORKERS and HARNESS_THREADS")
     machine = plan.scale.machine
     if machine.memory_gb and not any(node.get("GPU") for node in resources):
-        found = f"no GPU found, but the profile is planned for {machine.device} GPUs: runs would train on CPUs"
-        return warn("room", found, "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)")
-    each = " or ".join(sorted(f"{one.workers} x ({one.cpus:g} CPU, {one.gpu:g} GPU)" for one in demanded))
+        summary = f"no GPU found, but the profile is planned for {machine.device} GPUs: runs would train on CPUs"
+        return warn("room", summary, "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)")
+    each = " or ".join(sorted(f"{demand.workers} x ({demand.cpus:g} CPU, {demand.gpu:g} GPU)" for demand in demanded))
     return ok("room", f"every run fits: {each}")

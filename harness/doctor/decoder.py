@@ -26,7 +26,7 @@ def check_decoder() -> CheckResult:
         with torch_threads_kept():
             import harness.data.loading.ffcv_reader  # noqa: F401, PLC0415
     except ImportError as error:
-        found = f"FFCV does not work ({error}): torchvision decodes instead (same views, but slower)"
+        summary = f"FFCV does not work ({error}): torchvision decodes instead (same views, but slower)"
         remedy = "`.venv/bin/python -c 'import ffcv'` shows more; FFCV needs libopencv-dev and libturbojpeg0-dev"
-        return warn("images", found, remedy)
+        return warn("images", summary, remedy)
     return ok("images", f"FFCV {importlib.metadata.version('ffcv')} with OpenCV and libjpeg-turbo")

@@ -47,24 +47,24 @@ class RequiredThroughput:
 
 def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     """Return how many images/s the fastest unfinished pretraining needs; None without a prepared JPEG dataset."""
-    left = [(run, run.images_s) for run in plan.missing if run.spec.pretrains]
-    names = {run.dataset for run, _ in left}
-    there = [open_dataset(name, site.data) for name in names if (site.data / name / "manifest.json").exists()]
-    files = {one.manifest.dataset: one for one in there if one.manifest.encoding == "jpeg"}
+    unfinished = [(run, run.images_s) for run in plan.missing if run.spec.pretrains]
+    names = {run.dataset for run, _ in unfinished}
+    prepared = [open_dataset(name, site.data) for name in names if (site.data / name / "manifest.json").exists()]
+    files = {entry.manifest.dataset: entry for entry in prepared if entry.manifest.encoding == "jpeg"}
     speeds, planned = assumed_speeds(), plan.scale.machine.assumed_tflops
-    found = [
+    requirements = [
         RequiredThroughput(
             dataset=run.dataset,
             file=str(files[run.dataset].beton(run.spec.image_list)),
             image_size=run.cost.form.image_size,
-            images_s=taken,
-            images_s_of={name: taken * tflops / planned for name, tflops in speeds.items()},
+            images_s=images_s,
+            images_s_of={name: images_s * tflops / planned for name, tflops in speeds.items()},
             copied=bool(site.scratch),
         )
-        for run, taken in left
+        for run, images_s in unfinished
         if run.dataset in files
     ]
-    return max(found, key=lambda one: one.images_s, default=None)
+    return max(requirements, key=lambda entry: entry.images_s, default=None)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,54 +77,56 @@ class MeasuredThroughput:
     cores: int
 
 
-def check_throughput(wanted: RequiredThroughput | None) -> Iterator[CheckResult]:
+def check_throughput(required: RequiredThroughput | None) -> Iterator[CheckResult]:
     """Check that this machine loads images as fast as its GPUs need them; do nothing without GPUs or JPEG files."""
     import torch  # noqa: PLC0415  # importing torch takes seconds
 
     gpus = torch.cuda.device_count()
-    if wanted is not None and gpus:
-        taken = wanted.images_s_of.get(torch.cuda.get_device_name(0), wanted.images_s)
-        yield compare_throughput(replace(wanted, images_s=taken), gpus, measure_throughput(wanted))
+    if required is not None and gpus:
+        images_s = required.images_s_of.get(torch.cuda.get_device_name(0), required.images_s)
+        yield compare_throughput(replace(required, images_s=images_s), gpus, measure_throughput(required))
 
 
-def compare_throughput(wanted: RequiredThroughput, gpus: int, there: MeasuredThroughput) -> CheckResult:
+def compare_throughput(required: RequiredThroughput, gpus: int, measured: MeasuredThroughput) -> CheckResult:
     """Compare the number of images per second that the GPUs need with the number that the node can read and decode."""
-    images_s = wanted.images_s * gpus
-    bytes_s = images_s * there.image_bytes
-    found = (
-        f"{there.cores} cores decode {there.decoded_images_s:,.0f} images/s, storage reads "
-        f"{there.storage_bytes_s / 1e9:.1f} GB/s; "
+    images_s = required.images_s * gpus
+    bytes_s = images_s * measured.image_bytes
+    summary = (
+        f"{measured.cores} cores decode {measured.decoded_images_s:,.0f} images/s, storage reads "
+        f"{measured.storage_bytes_s / 1e9:.1f} GB/s; "
         f"{gpus} GPU{'s' * (gpus != 1)} will need {images_s:,.0f} images/s ({bytes_s / 1e9:.1f} GB/s)"
     )
-    if there.decoded_images_s < images_s:
-        return warn(THROUGHPUT_CHECK, found, _decoding_remedy(wanted, gpus, there))
-    if there.storage_bytes_s < bytes_s and not wanted.copied:
+    if measured.decoded_images_s < images_s:
+        return warn(THROUGHPUT_CHECK, summary, _decoding_remedy(required, gpus, measured))
+    if measured.storage_bytes_s < bytes_s and not required.copied:
         return warn(
-            THROUGHPUT_CHECK, found, "set HARNESS_SCRATCH to a folder on the node's own disk; runs then read from there"
+            THROUGHPUT_CHECK,
+            summary,
+            "set HARNESS_SCRATCH to a folder on the node's own disk; runs then read from there",
         )
-    return ok(THROUGHPUT_CHECK, found)
+    return ok(THROUGHPUT_CHECK, summary)
 
 
-def _decoding_remedy(wanted: RequiredThroughput, gpus: int, there: MeasuredThroughput) -> str:
+def _decoding_remedy(required: RequiredThroughput, gpus: int, measured: MeasuredThroughput) -> str:
     """Return advice for GPUs that would wait for images: more CPU cores, or a dataset with smaller images."""
-    needed, known = there.cores * wanted.images_s / there.decoded_images_s, costs().photographs
+    needed, known = measured.cores * required.images_s / measured.decoded_images_s, costs().photographs
     remedy = f"request {math.ceil(needed)} cores per GPU"
-    if wanted.dataset not in known:
+    if required.dataset not in known:
         return remedy
-    work = needed * known[wanted.dataset].images_s_a_core
+    work = needed * known[required.dataset].images_s_a_core
     enough = {name: math.ceil(work / each.images_s_a_core) for name, each in known.items()}
-    fitting = [name for name in known if enough[name] <= there.cores // gpus]
+    fitting = [name for name in known if enough[name] <= measured.cores // gpus]
     if not fitting:
         return remedy
     largest = max(fitting, key=lambda name: known[name].image_bytes)
     return f"{remedy}, or train on {largest}, which needs {enough[largest]} (docs/imagenet.md)"
 
 
-def measure_throughput(wanted: RequiredThroughput) -> MeasuredThroughput:
+def measure_throughput(required: RequiredThroughput) -> MeasuredThroughput:
     """Measure how fast images are read from storage (not from memory), and how fast all cores decode them."""
     from harness.data.storage.beton import Beton  # noqa: PLC0415  # only needed on nodes with GPUs
 
-    file = Path(wanted.file)
+    file = Path(required.file)
     beton = Beton(file)
     chosen = np.random.default_rng().choice(len(beton), min(len(beton), MAX_IMAGES), replace=False)
     with file.open("rb") as opened:
@@ -132,17 +134,17 @@ def measure_throughput(wanted: RequiredThroughput) -> MeasuredThroughput:
         # remove the file from the page cache, so that the images are read from storage and not from memory
         os.posix_fadvise(number, 0, 0, os.POSIX_FADV_DONTNEED)
         read, storage_s = _consume_timed(
-            parallel_map(lambda one: len(os.pread(number, int(beton.sizes[one]), int(beton.starts[one]))), chosen)
+            parallel_map(lambda index: len(os.pread(number, int(beton.sizes[index]), int(beton.starts[index]))), chosen)
         )
     return MeasuredThroughput(
         storage_bytes_s=sum(read) / storage_s,
-        decoded_images_s=_decoded_images_s(wanted, chosen[: len(read)]),
+        decoded_images_s=_decoded_images_s(required, chosen[: len(read)]),
         image_bytes=sum(read) / len(read),
         cores=cores(),
     )
 
 
-def _decoded_images_s(wanted: RequiredThroughput, chosen: Integers) -> float:
+def _decoded_images_s(required: RequiredThroughput, chosen: Integers) -> float:
     """Measure the speed of the data loader, without its first batch, for which code may have to be compiled."""
     from harness.data.loading.loader import Loader  # noqa: PLC0415  # imports torch
 
@@ -153,18 +155,18 @@ def _decoded_images_s(wanted: RequiredThroughput, chosen: Integers) -> float:
             for view in range(2)
         )
 
-    with Loader(Path(wanted.file), BATCH_SIZE, wanted.image_size, cores()) as loader:
+    with Loader(Path(required.file), BATCH_SIZE, required.image_size, cores()) as loader:
         batches = loader.batches(np.resize(chosen, MAX_IMAGES + BATCH_SIZE), drawn)
         next(batches)
-        seen, seconds = _consume_timed(len(batch.index) for batch in batches)
-    return sum(seen) / seconds
+        batch_sizes, seconds = _consume_timed(len(batch.index) for batch in batches)
+    return sum(batch_sizes) / seconds
 
 
 def _consume_timed(numbers: Iterable[int]) -> tuple[list[int], float]:
     """Read numbers from an iterator for at most MEASURED_S seconds; return these numbers and the elapsed time."""
-    began, seen = time.monotonic(), list[int]()
+    began, consumed = time.monotonic(), list[int]()
     for number in numbers:
-        seen.append(number)
+        consumed.append(number)
         if time.monotonic() - began >= MEASUREMENT_S:
             break
-    return seen, time.monotonic() - began
+    return consumed, time.monotonic() - began

@@ -21,10 +21,10 @@ DATA_REMEDY = "free some space, or set HARNESS_DATA to another folder"
 def check_free_space(plan: Plan, site: Site) -> list[CheckResult]:
     """Check for each file system whether it has enough space."""
     home, data = existing_parent(site.home), existing_parent(site.data)
-    found = [_check_space_for_runs(plan, home)]
+    results = [_check_space_for_runs(plan, home)]
     if os.stat(home).st_dev != os.stat(data).st_dev:
-        found.append(_check_space_for_data(data))
-    return found
+        results.append(_check_space_for_data(data))
+    return results
 
 
 def _check_space_for_runs(plan: Plan, folder: Path) -> CheckResult:
@@ -36,29 +36,29 @@ def _check_space_for_runs(plan: Plan, folder: Path) -> CheckResult:
     needed = peak_bytes(plan.missing)
     largest = max((run.cost.disk_bytes for run in plan.missing), default=0)
     count = len(plan.missing)
-    found = f"HARNESS_HOME has {_gb(free)} free; {count} runs need {_gb(needed)}, the largest {_gb(largest)}"
+    summary = f"HARNESS_HOME has {_gb(free)} free; {count} runs need {_gb(needed)}, the largest {_gb(largest)}"
     if files is not None and files < FILES_PER_RUN * count:
-        return fail("disk", f"{found}; only {files} of {FILES_PER_RUN * count} files can be created", RUNS_REMEDY)
+        return fail("disk", f"{summary}; only {files} of {FILES_PER_RUN * count} files can be created", RUNS_REMEDY)
     if free < largest + SPARE_BYTES:
-        return fail("disk", found, RUNS_REMEDY)
+        return fail("disk", summary, RUNS_REMEDY)
     if free < needed + SPARE_BYTES:
-        return warn("disk", found, RUNS_REMEDY)
-    return ok("disk", found)
+        return warn("disk", summary, RUNS_REMEDY)
+    return ok("disk", summary)
 
 
 def _check_space_for_data(folder: Path) -> CheckResult:
     """Check that at least 1 GB is free for datasets; `harness prepare` checks the exact size before it writes."""
     free, files = _free_bytes_and_files(folder)
-    found = f"HARNESS_DATA has {_gb(free)} free"
+    summary = f"HARNESS_DATA has {_gb(free)} free"
     if free < SPARE_BYTES or files == 0:
-        return warn("disk", found, DATA_REMEDY)
-    return ok("disk", found)
+        return warn("disk", summary, DATA_REMEDY)
+    return ok("disk", summary)
 
 
 def _free_bytes_and_files(folder: Path) -> tuple[int, int | None]:
     """Return the number of free bytes, and how many files can still be created (None if there is no limit)."""
-    room = os.statvfs(folder)
-    return room.f_bavail * room.f_frsize, room.f_favail if room.f_files else None
+    file_system = os.statvfs(folder)
+    return file_system.f_bavail * file_system.f_frsize, file_system.f_favail if file_system.f_files else None
 
 
 def _gb(size: int) -> str:

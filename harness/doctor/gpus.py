@@ -61,37 +61,41 @@ def probe_gpus() -> GpuReport:
     return GpuReport(driver=driver, build=build, gpus=gpus, nccl=nccl, modes=_compute_modes(), kernels=kernels)
 
 
-def check_gpus(machine: str, seen: GpuReport) -> CheckResult:
+def check_gpus(machine: str, report: GpuReport) -> CheckResult:
     """Return the result of the GPU check.
 
     `machine` is the type of GPU or CPU for which the runs are planned.
     """
-    if not seen.gpus:
-        return _check_without_gpus(machine, seen)
-    each = ", ".join(f"{one.name} ({one.memory_bytes / 1e9:.0f} GB)" for one in seen.gpus)
-    found = f"{each}; driver {seen.driver}, CUDA {seen.build}, NCCL {seen.nccl}"
-    if seen.kernels is not None:
+    if not report.gpus:
+        return _check_without_gpus(machine, report)
+    each = ", ".join(f"{gpu.name} ({gpu.memory_bytes / 1e9:.0f} GB)" for gpu in report.gpus)
+    summary = f"{each}; driver {report.driver}, CUDA {report.build}, NCCL {report.nccl}"
+    if report.kernels is not None:
         from harness.core.devices import COMPILER_REMEDY  # noqa: PLC0415  # torch is imported by now
 
-        slower = f"{found}; training is slower because kernels cannot be compiled: {seen.kernels}"
+        slower = f"{summary}; training is slower because kernels cannot be compiled: {report.kernels}"
         return warn("gpus", slower, COMPILER_REMEDY)
-    for number, one in enumerate(seen.gpus):
-        if one.free_bytes < MIN_FREE_FRACTION * one.memory_bytes:
-            used = f"{found}; GPU {number} has only {one.free_bytes / 1e9:.0f} GB of free memory"
+    for number, gpu in enumerate(report.gpus):
+        if gpu.free_bytes < MIN_FREE_FRACTION * gpu.memory_bytes:
+            used = f"{summary}; GPU {number} has only {gpu.free_bytes / 1e9:.0f} GB of free memory"
             return warn("gpus", used, "`nvidia-smi` lists the processes that use the rest")
-    if any(mode != "Default" for mode in seen.modes):
+    if any(mode != "Default" for mode in report.modes):
         remedy = "`nvidia-smi --compute-mode=DEFAULT`, or HARNESS_GPU_SHARE=1"
-        return warn("gpus", f"{found}; compute mode {', '.join(seen.modes)}: runs cannot share a GPU", remedy)
-    if seen.nccl is None and len(seen.gpus) > 1:
-        return warn("gpus", f"{found}: one run cannot use several GPUs", "install the locked torch, which has NCCL")
-    return ok("gpus", found)
+        return warn("gpus", f"{summary}; compute mode {', '.join(report.modes)}: runs cannot share a GPU", remedy)
+    if report.nccl is None and len(report.gpus) > 1:
+        return warn("gpus", f"{summary}: one run cannot use several GPUs", "install the locked torch, which has NCCL")
+    return ok("gpus", summary)
 
 
-def _check_without_gpus(machine: str, seen: GpuReport) -> CheckResult:
-    if seen.driver is not None:
-        found = f"driver {seen.driver} is installed, but torch for CUDA {seen.build} cannot use it: {seen.problem}"
-        remedy = f"install a driver for CUDA {seen.build}" if seen.build else "`make setup` installs torch with CUDA"
-        return fail("gpus", found, f"{remedy}, or set CUDA_VISIBLE_DEVICES='' to train on the CPU")
+def _check_without_gpus(machine: str, report: GpuReport) -> CheckResult:
+    if report.driver is not None:
+        summary = (
+            f"driver {report.driver} is installed, but torch for CUDA {report.build} cannot use it: {report.problem}"
+        )
+        remedy = (
+            f"install a driver for CUDA {report.build}" if report.build else "`make setup` installs torch with CUDA"
+        )
+        return fail("gpus", summary, f"{remedy}, or set CUDA_VISIBLE_DEVICES='' to train on the CPU")
     if machine == "cpu":
         return ok("gpus", "none found and none required: runs train on the CPU")
     remedy = "set RAY_ADDRESS to a cluster with GPUs; `harness plan` estimates how long the runs take"

@@ -32,28 +32,31 @@ class NodeCheckSettings:
 
 
 def check_node(
-    question: NodeCheckSettings, meetings: list[FolderProbe], expected: dict[str, str], node: str, visitor: str
+    settings: NodeCheckSettings, probes: list[FolderProbe], expected: dict[str, str], node: str, node_id: str
 ) -> list[CheckResult]:
     """Run all checks on this node of a cluster.
 
     `expected` has the package versions of the process that starts the sweep.
     """
-    shared = [Check(one.name, partial(check_probed_folder, one, visitor), STORAGE_REMEDY) for one in meetings]
-    fed = Check(feeding.THROUGHPUT_CHECK, partial(feeding.check_throughput, question.appetite), STORAGE_REMEDY)
-    alike = Check("versions", partial(check_node_versions, expected), SETUP_REMEDY)
-    return [replace(one, node=node) for one in run_checks([*shared, *local_checks(question, cluster=True), fed, alike])]
+    shared = [Check(entry.name, partial(check_probed_folder, entry, node_id), STORAGE_REMEDY) for entry in probes]
+    throughput = Check(feeding.THROUGHPUT_CHECK, partial(feeding.check_throughput, settings.appetite), STORAGE_REMEDY)
+    versions = Check("versions", partial(check_node_versions, expected), SETUP_REMEDY)
+    return [
+        replace(entry, node=node)
+        for entry in run_checks([*shared, *local_checks(settings, cluster=True), throughput, versions])
+    ]
 
 
-def local_checks(question: NodeCheckSettings, cluster: bool) -> list[Check]:
+def local_checks(settings: NodeCheckSettings, cluster: bool) -> list[Check]:
     """Return the checks that do not depend on other machines."""
     checks = [
         Check("open files", partial(check_open_files, cluster), "check the limit with `ulimit -n`"),
         Check("shared memory", check_shared_memory, "check whether `df /dev/shm` responds"),
         Check("memory", check_memory, "check the memory with `free`"),
-        Check("gpus", lambda: check_gpus(question.machine, probe_gpus()), "check whether `nvidia-smi` responds"),
+        Check("gpus", lambda: check_gpus(settings.machine, probe_gpus()), "check whether `nvidia-smi` responds"),
     ]
-    if question.scratch is not None:
+    if settings.scratch is not None:
         checks.append(
-            Check("HARNESS_SCRATCH", partial(check_local_folder, "HARNESS_SCRATCH", question.scratch), STORAGE_REMEDY)
+            Check("HARNESS_SCRATCH", partial(check_local_folder, "HARNESS_SCRATCH", settings.scratch), STORAGE_REMEDY)
         )
     return checks

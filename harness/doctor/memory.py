@@ -17,31 +17,31 @@ CGROUP_ROOT = Path("/sys/fs/cgroup")
 def check_shared_memory() -> CheckResult:
     """Check the free space in /dev/shm, which is only 64 MB in a container by default."""
     try:
-        room = os.statvfs(SHARED_MEMORY_PATH)
+        file_system = os.statvfs(SHARED_MEMORY_PATH)
     except OSError as error:
         return warn(
             "shared memory",
             f"{SHARED_MEMORY_PATH} cannot be checked ({error.strerror})",
             f"mount a tmpfs at {SHARED_MEMORY_PATH}",
         )
-    free, size = room.f_bavail * room.f_frsize, room.f_blocks * room.f_frsize
-    found = f"{free / 1e9:.1f} of {size / 1e9:.1f} GB free at {SHARED_MEMORY_PATH}"
+    free, size = file_system.f_bavail * file_system.f_frsize, file_system.f_blocks * file_system.f_frsize
+    summary = f"{free / 1e9:.1f} of {size / 1e9:.1f} GB free at {SHARED_MEMORY_PATH}"
     if free < MIN_SHARED_MEMORY_BYTES:
-        why = f"{found}; NCCL and Ray keep buffers there"
+        why = f"{summary}; NCCL and Ray keep buffers there"
         return warn(
             "shared memory", why, f"provide {MIN_SHARED_MEMORY_BYTES / 1e9:g} GB; start a container with --shm-size=8g"
         )
-    return ok("shared memory", found)
+    return ok("shared memory", summary)
 
 
 def check_memory() -> CheckResult:
     """Check how much memory this process can still use, given the limits of the system and of its container."""
     bounds = [_available_bytes(), *_bytes_left_in_cgroups()]
-    found = f"{min(bounds) / 1e9:.1f} GB of memory free"
+    summary = f"{min(bounds) / 1e9:.1f} GB of memory free"
     if min(bounds) < MIN_MEMORY_BYTES:
         remedy = "stop other processes, or give the container more memory"
-        return warn("memory", f"{found}; Ray and two runs need {MIN_MEMORY_BYTES / 1e9:g} GB", remedy)
-    return ok("memory", found)
+        return warn("memory", f"{summary}; Ray and two runs need {MIN_MEMORY_BYTES / 1e9:g} GB", remedy)
+    return ok("memory", summary)
 
 
 def _available_bytes() -> int:

@@ -48,35 +48,35 @@ def main() -> None:
     """Read pickled arguments from stdin and write a pickled Cluster to stdout; all other output goes to stderr."""
     out = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    address, folders, question = pickle.load(sys.stdin.buffer)  # noqa: S301  # written by our own process
-    has: list[dict[str, float]] = []
+    address, folders, settings = pickle.load(sys.stdin.buffer)  # noqa: S301  # written by our own process
+    resources_by_node: list[dict[str, float]] = []
     findings: list[CheckResult] = []
     signal.alarm(CONNECT_TIMEOUT_S)  # after this time, the system kills this process if Ray does not answer
     try:
         with joined(address):
             signal.alarm(0)
             nodes = ray.nodes()
-            has = resources(GPU_TIMEOUT_S)
+            resources_by_node = resources(GPU_TIMEOUT_S)
             findings.append(_check_cluster_size(address, nodes))
             findings += _group_by_check(
-                _check_nodes(_node_ids_by_name([node for node in nodes if node["Alive"]]), question, folders)
+                _check_nodes(_node_ids_by_name([node for node in nodes if node["Alive"]]), settings, folders)
             )
     except ConfigError as error:
         findings.append(failed("ray", error, ADDRESS_REMEDY))
     with out:
-        pickle.dump(ClusterReport(resources=has, findings=findings), out)
+        pickle.dump(ClusterReport(resources=resources_by_node, findings=findings), out)
 
 
 def _check_cluster_size(address: str, nodes: list[dict[str, Any]]) -> CheckResult:
     """Report the size of the cluster, and the machines that have left it."""
     alive = [node for node in nodes if node["Alive"]]
-    has = {name: sum(node["Resources"].get(name, 0) for node in alive) for name in ("CPU", "GPU")}
+    totals = {name: sum(node["Resources"].get(name, 0) for node in alive) for name in ("CPU", "GPU")}
     count = f"{len(alive)} node{'s' * (len(alive) != 1)}"
-    found = f"Ray {ray.__version__} at {address}: {count}, {has['CPU']:g} CPU, {has['GPU']:g} GPU"
+    summary = f"Ray {ray.__version__} at {address}: {count}, {totals['CPU']:g} CPU, {totals['GPU']:g} GPU"
     gone = {node["NodeManagerHostname"] for node in nodes} - {node["NodeManagerHostname"] for node in alive}
     if gone:
-        return warn("ray", f"{found}; gone: {', '.join(sorted(gone))}", "restart them, or continue without them")
-    return ok("ray", found)
+        return warn("ray", f"{summary}; gone: {', '.join(sorted(gone))}", "restart them, or continue without them")
+    return ok("ray", summary)
 
 
 def _node_ids_by_name(nodes: list[dict[str, Any]]) -> dict[str, str]:
@@ -90,27 +90,27 @@ def _node_ids_by_name(nodes: list[dict[str, Any]]) -> dict[str, str]:
 
 def _group_by_check(findings: Iterable[CheckResult]) -> list[CheckResult]:
     """Sort the results of all nodes so that results of the same check come one after the other."""
-    told = list(findings)
-    names = list(dict.fromkeys(one.name for one in told))
-    return sorted(told, key=lambda one: names.index(one.name))
+    results = list(findings)
+    names = list(dict.fromkeys(result.name for result in results))
+    return sorted(results, key=lambda result: names.index(result.name))
 
 
-def _check_nodes(nodes: dict[str, str], question: NodeCheckSettings, folders: dict[str, Path]) -> Iterator[CheckResult]:
-    with ExitStack() as places:
+def _check_nodes(nodes: dict[str, str], settings: NodeCheckSettings, folders: dict[str, Path]) -> Iterator[CheckResult]:
+    with ExitStack() as stack:
         opened = {
-            name: run_in_thread(partial(places.enter_context, open_folder_probe(name, at)))
+            name: run_in_thread(partial(stack.enter_context, open_folder_probe(name, at)))
             for name, at in folders.items()
         }
-        meetings: list[FolderProbe] = []
+        probes: list[FolderProbe] = []
         for name, future in opened.items():
-            found = _await_probe(name, folders[name], future)
-            if isinstance(found, FolderProbe):
-                meetings.append(found)
+            outcome = _await_probe(name, folders[name], future)
+            if isinstance(outcome, FolderProbe):
+                probes.append(outcome)
             else:
-                yield found
-        answers = yield from _run_on_nodes(nodes, question, meetings)
-        for place in meetings:
-            yield from _check_replies(place, answers, nodes)
+                yield outcome
+        answers = yield from _run_on_nodes(nodes, settings, probes)
+        for probe in probes:
+            yield from _check_replies(probe, answers, nodes)
 
 
 def _await_probe(name: str, folder: Path, future: Future[FolderProbe]) -> FolderProbe | CheckResult:
@@ -123,7 +123,7 @@ def _await_probe(name: str, folder: Path, future: Future[FolderProbe]) -> Folder
 
 
 def _run_on_nodes(
-    nodes: dict[str, str], question: NodeCheckSettings, meetings: list[FolderProbe]
+    nodes: dict[str, str], settings: NodeCheckSettings, probes: list[FolderProbe]
 ) -> Generator[CheckResult, None, ResultsByNode]:
     """Check all nodes at the same time and yield the results, with a failed check for each node that does not answer.
 
@@ -134,7 +134,7 @@ def _run_on_nodes(
     node_of, ours = {}, versions()
     for node, number in nodes.items():
         there = NodeAffinitySchedulingStrategy(number, soft=False)
-        node_of[task.options(scheduling_strategy=there).remote(question, meetings, ours, node, number)] = node
+        node_of[task.options(scheduling_strategy=there).remote(settings, probes, ours, node, number)] = node
     ready, late = ray.wait(list(node_of), num_returns=len(node_of), timeout=NODE_TIMEOUT_S)
     answers: ResultsByNode = {}
     for reference in ready:
@@ -148,28 +148,28 @@ def _run_on_nodes(
             yield replace(fail("node", f"the check could not run there: {last_line}", remedy), node=node)
     for reference in late:
         ray.cancel(reference, force=True)
-        found = f"did not answer within {NODE_TIMEOUT_S:g} s"
-        yield replace(fail("node", found, "check the load and Ray's logs on that node"), node=node_of[reference])
+        summary = f"did not answer within {NODE_TIMEOUT_S:g} s"
+        yield replace(fail("node", summary, "check the load and Ray's logs on that node"), node=node_of[reference])
     return answers
 
 
-def _check_replies(place: FolderProbe, answers: ResultsByNode, nodes: dict[str, str]) -> Iterator[CheckResult]:
+def _check_replies(probe: FolderProbe, answers: ResultsByNode, nodes: dict[str, str]) -> Iterator[CheckResult]:
     """Check that this machine can read what nodes wrote to a folder, and that no two nodes created the same file."""
     firsts = []
     for node, findings in answers.items():
-        if any(found.name == place.name and found.state == "fail" for found in findings):
+        if any(summary.name == probe.name and summary.state == "fail" for summary in findings):
             continue  # this problem is already reported
-        path = reply_path(place, nodes[node])
+        path = reply_path(probe, nodes[node])
         try:
             written = json.loads(path.read_text())
         except (OSError, ValueError) as error:
-            found = f"{place.folder}: a file that the node wrote cannot be read here ({error})"
-            yield replace(fail(place.name, found, f"mount the same storage at {place.folder} everywhere"), node=node)
+            summary = f"{probe.folder}: a file that the node wrote cannot be read here ({error})"
+            yield replace(fail(probe.name, summary, f"mount the same storage at {probe.folder} everywhere"), node=node)
             continue
         firsts += [node] * bool(written["first"])
     if len(firsts) > 1:
-        found = f"{place.folder}: {', '.join(firsts)} each created the same file"
-        yield fail(place.name, found, "make O_EXCL work across nodes, or two sweeps could execute the same run")
+        summary = f"{probe.folder}: {', '.join(firsts)} each created the same file"
+        yield fail(probe.name, summary, "make O_EXCL work across nodes, or two sweeps could execute the same run")
 
 
 if __name__ == "__main__":

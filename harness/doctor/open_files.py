@@ -15,14 +15,14 @@ def check_open_files(cluster: bool) -> CheckResult:
     """Check how many files a process may open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     remedy = "run `ulimit -n 65536` before Ray starts; start a container with --ulimit nofile=65536"
-    found = f"{_format_limit(soft)} open files per process, hard limit {_format_limit(hard)}"
+    summary = f"{_format_limit(soft)} open files per process, hard limit {_format_limit(hard)}"
     if soft == resource.RLIM_INFINITY or soft >= CLUSTER_OPEN_FILES:
-        return ok("open files", found)
+        return ok("open files", summary)
     if soft < MIN_OPEN_FILES:
-        return fail("open files", f"{found}; a run needs {MIN_OPEN_FILES}", remedy)
+        return fail("open files", f"{summary}; a run needs {MIN_OPEN_FILES}", remedy)
     if cluster:
-        return warn("open files", f"{found}; each process of a cluster needs a connection", remedy)
-    return ok("open files", found)
+        return warn("open files", f"{summary}; each process of a cluster needs a connection", remedy)
+    return ok("open files", summary)
 
 
 def _format_limit(number: int) -> str:

@@ -35,38 +35,44 @@ def check_node_versions(expected: dict[str, str]) -> CheckResult:
 def check_python_version() -> CheckResult:
     """Check whether the project supports this version of Python."""
     wanted = importlib.metadata.metadata(DISTRIBUTION)["Requires-Python"]
-    found = platform.python_version()
-    if not SpecifierSet(wanted).contains(found, prereleases=True):
+    version = platform.python_version()
+    if not SpecifierSet(wanted).contains(version, prereleases=True):
         remedy = "set HARNESS_PYTHON=/path/to/python3.12, remove .venv and run `make setup`"
-        return fail("python", f"{found} is not supported ({wanted})", remedy)
-    return ok("python", found)
+        return fail("python", f"{version} is not supported ({wanted})", remedy)
+    return ok("python", version)
 
 
 def check_packages() -> CheckResult:
     """Compare the installed packages with requirements.lock, except FFCV, which is optional and checked separately."""
     lock = project_root() / "requirements.lock"
     if not lock.exists():
-        found = "not compared with requirements.lock, which is not part of the installed package"
-        return warn("packages", found, "run this command in a checkout to compare them")
+        summary = "not compared with requirements.lock, which is not part of the installed package"
+        return warn("packages", summary, "run this command in a checkout to compare them")
     pinned = read_lock_file(lock)
-    differing = [said for name, pin in pinned.items() if name != "ffcv" and (said := _describe_difference(name, pin))]
+    differing = [
+        difference for name, pin in pinned.items() if name != "ffcv" and (difference := _describe_difference(name, pin))
+    ]
     if not differing:
         return ok("packages", f"{len(pinned)} match requirements.lock")
     more = f" and {len(differing) - MAX_NAMED_PACKAGES} more" if len(differing) > MAX_NAMED_PACKAGES else ""
-    found = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {', '.join(differing[:MAX_NAMED_PACKAGES])}{more}"
-    return warn("packages", found, SETUP_REMEDY)
+    summary = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {', '.join(differing[:MAX_NAMED_PACKAGES])}{more}"
+    return warn("packages", summary, SETUP_REMEDY)
 
 
 def read_lock_file(lock: Path) -> dict[str, SpecifierSet]:
     """Return the package versions in the lock file that apply to this platform."""
     lines = (line for line in lock.read_text().splitlines() if line[:1].isalnum())
     wanted = [Requirement(line.rstrip(" \\")) for line in lines]
-    return {one.name: one.specifier for one in wanted if one.marker is None or one.marker.evaluate()}
+    return {
+        requirement.name: requirement.specifier
+        for requirement in wanted
+        if requirement.marker is None or requirement.marker.evaluate()
+    }
 
 
 def _describe_difference(name: str, pin: SpecifierSet) -> str:
     try:
-        found = importlib.metadata.version(name)
+        version = importlib.metadata.version(name)
     except importlib.metadata.PackageNotFoundError:
         return f"{name} is missing"
-    return "" if pin.contains(found, prereleases=True) else f"{name} {found}, not {str(pin).removeprefix('==')}"
+    return "" if pin.contains(version, prereleases=True) else f"{name} {version}, not {str(pin).removeprefix('==')}"

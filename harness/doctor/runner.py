@@ -46,8 +46,8 @@ def run_checks(checks: Iterable[Check]) -> Iterator[CheckResult]:
     A check that raises an error or takes too long has failed.
     """
     began = time.monotonic()
-    looking = [(check, run_in_thread(partial(_as_list, check.look))) for check in checks]
-    for check, future in looking:
+    pending = [(check, run_in_thread(partial(_as_list, check.look))) for check in checks]
+    for check, future in pending:
         try:
             yield from future.result(max(0.0, began + check.seconds - time.monotonic()))
         except UserError as error:
@@ -58,9 +58,9 @@ def run_checks(checks: Iterable[Check]) -> Iterator[CheckResult]:
             yield fail(check.name, problem, check.remedy)
 
 
-def _as_list(look: Callable[[], CheckResult | Iterable[CheckResult]]) -> list[CheckResult]:
-    found = look()
-    return [found] if isinstance(found, CheckResult) else list(found)
+def _as_list(function: Callable[[], CheckResult | Iterable[CheckResult]]) -> list[CheckResult]:
+    outcome = function()
+    return [outcome] if isinstance(outcome, CheckResult) else list(outcome)
 
 
 def _describe_error(error: Exception) -> str:

@@ -45,7 +45,7 @@ class FolderProbe:
 
 def existing_parent(folder: Path) -> Path:
     """Return the folder if it exists, and otherwise the nearest folder above it that exists."""
-    return next(one for one in (folder, *folder.parents) if one.exists())
+    return next(candidate for candidate in (folder, *folder.parents) if candidate.exists())
 
 
 @contextmanager
@@ -54,12 +54,12 @@ def open_folder_probe(name: str, folder: Path) -> Iterator[FolderProbe]:
 
     `name` is the name of the setting that contains the folder, such as HARNESS_HOME.
     """
-    word = uuid.uuid4().hex
-    path = existing_parent(folder) / f".doctor-{word}"
+    token = uuid.uuid4().hex
+    path = existing_parent(folder) / f".doctor-{token}"
     path.mkdir()
     try:
-        write_json(path / TOKEN_FILE, word)
-        yield FolderProbe(name=name, folder=folder, path=path, word=word)
+        write_json(path / TOKEN_FILE, token)
+        yield FolderProbe(name=name, folder=folder, path=path, word=token)
     finally:
         shutil.rmtree(path)
 
@@ -70,54 +70,54 @@ def unwritable_result(name: str, folder: Path, error: OSError) -> CheckResult:
     return fail(name, f"{folder} cannot be written ({error.strerror or error})", remedy)
 
 
-def check_probed_folder(place: FolderProbe, visitor: str) -> CheckResult:
+def check_probed_folder(probe: FolderProbe, node_id: str) -> CheckResult:
     """Test a folder from a node: read the driver's file, write files as runs do, and write a file for the driver."""
-    name, folder = place.name, place.folder
+    name, folder = probe.name, probe.folder
     try:
-        word = (place.path / TOKEN_FILE).read_text()
+        token = (probe.path / TOKEN_FILE).read_text()
     except OSError as error:
-        found = f"{folder} is not shared: a file that the driver wrote is missing here ({error.strerror})"
-        return fail(name, found, f"mount shared storage at {folder} on every node, or set {name} to another folder")
-    if place.word not in word:
-        return fail(name, f"{folder} returns other data than was written: {word[:80]!r}", "check the file system")
+        summary = f"{folder} is not shared: a file that the driver wrote is missing here ({error.strerror})"
+        return fail(name, summary, f"mount shared storage at {folder} on every node, or set {name} to another folder")
+    if probe.word not in token:
+        return fail(name, f"{folder} returns other data than was written: {token[:80]!r}", "check the file system")
     try:
         seconds = statistics.median(
-            _time_small_write(place.path, f"{visitor}-{number}") for number in range(SMALL_FILE_WRITES)
+            _time_small_write(probe.path, f"{node_id}-{number}") for number in range(SMALL_FILE_WRITES)
         )
-        skew = _clock_skew_s(place.path)
-        exclusive = _create_exclusively(place.path / f"{visitor}-own") and not _create_exclusively(
-            place.path / f"{visitor}-own"
+        skew = _clock_skew_s(probe.path)
+        exclusive = _create_exclusively(probe.path / f"{node_id}-own") and not _create_exclusively(
+            probe.path / f"{node_id}-own"
         )
-        undecided = _exclusivity_problem(place.path / f"{visitor}-runs") if name == "HARNESS_HOME" else ""
+        problem = _exclusivity_problem(probe.path / f"{node_id}-runs") if name == "HARNESS_HOME" else ""
         write_json(
-            reply_path(place, visitor), {"word": place.word, "first": _create_exclusively(place.path / CONTESTED_FILE)}
+            reply_path(probe, node_id), {"word": probe.word, "first": _create_exclusively(probe.path / CONTESTED_FILE)}
         )
     except OSError as error:
         return unwritable_result(name, folder, error)
-    if undecided:
+    if problem:
         remedy = "use a POSIX file system, such as NFS, Lustre or CephFS, or two sweeps could work on the same run"
-        return fail(name, f"{folder}: {undecided}", remedy)
-    return _judge_folder(place, seconds, skew, exclusive)
+        return fail(name, f"{folder}: {problem}", remedy)
+    return _judge_folder(probe, seconds, skew, exclusive)
 
 
-def reply_path(place: FolderProbe, visitor: str) -> Path:
+def reply_path(probe: FolderProbe, node_id: str) -> Path:
     """Return the path of the file that a node writes for the driver."""
-    return place.path / f"{visitor}.json"
+    return probe.path / f"{node_id}.json"
 
 
-def _judge_folder(place: FolderProbe, seconds: float, skew: float, exclusive: bool) -> CheckResult:
-    name = place.name
-    later = "" if place.folder.exists() else " (will be created)"
-    found = f"{place.folder}{later}: {seconds * 1000:.0f} ms per small file"
+def _judge_folder(probe: FolderProbe, seconds: float, skew: float, exclusive: bool) -> CheckResult:
+    name = probe.name
+    later = "" if probe.folder.exists() else " (will be created)"
+    summary = f"{probe.folder}{later}: {seconds * 1000:.0f} ms per small file"
     if not exclusive:
         remedy = "mount it so that O_EXCL works (NFS version 3 or later), or two sweeps could execute the same run"
-        return fail(name, f"{found}; a file could be created twice", remedy)
+        return fail(name, f"{summary}; a file could be created twice", remedy)
     if abs(skew) > MAX_CLOCK_SKEW_S:
         remedy = "synchronize the clocks with NTP; times in records and MLflow come from the node's clock"
-        return warn(name, f"{found}; its clock is {abs(skew):.0f} s {'ahead' if skew > 0 else 'behind'}", remedy)
+        return warn(name, f"{summary}; its clock is {abs(skew):.0f} s {'ahead' if skew > 0 else 'behind'}", remedy)
     if seconds > SLOW_WRITE_S:
-        return warn(name, f"{found}, which delays leases and records", "use storage that is faster with small files")
-    return ok(name, found)
+        return warn(name, f"{summary}, which delays leases and records", "use storage that is faster with small files")
+    return ok(name, summary)
 
 
 def _time_small_write(folder: Path, name: str) -> float:
@@ -180,7 +180,7 @@ def storage_time(folder: Path) -> float:
 def check_local_folder(name: str, folder: Path) -> CheckResult:
     """Check that files are stored correctly in a folder that only this machine uses."""
     try:
-        with open_folder_probe(name, folder) as place:
-            return check_probed_folder(place, "own")
+        with open_folder_probe(name, folder) as probe:
+            return check_probed_folder(probe, "own")
     except OSError as error:
         return unwritable_result(name, folder, error)
