@@ -24,7 +24,6 @@ from harness.commands.selection import expand_tables, parse_table_names
 from harness.core.errors import masked, one_line
 from harness.core.limited_process import room_for, run_limited
 from harness.planning.site import read_site
-from harness.tracking.code_digest import by_other_code
 from harness.tracking.results import Live, Results, ResultsFile
 from harness.tracking.sqlite_store import store_at
 
@@ -65,10 +64,8 @@ def _report_from(names: Sequence[str], profile: str, seeds: int | None, source: 
     expansions = expand_tables(selection, profile, seeds)
     layouts, site = read_layouts(selection, expansions), read_site()
     results, name, origin = _read_source(source)
-    records = (results.record(key) for expansion in expansions for key in expansion.runs())
-    changed = frozenset(record.key for record in records if record and by_other_code(record))
     # use a separate folder, so that the tables made from the user's own runs are not overwritten
-    destination = ReportDestination(report_folder(f"{profile}-from-{name}"), origin, changed)
+    destination = ReportDestination(report_folder(f"{profile}-from-{name}"), origin)
     render_report(
         selection,
         layouts,

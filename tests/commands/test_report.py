@@ -73,7 +73,7 @@ def test_cells_made_by_changed_code_are_named(
 ) -> None:
     """Check that a report names the cells whose runs were made by code that has changed since.
 
-    The test reads the runs first from HARNESS_HOME, and then from a results file.
+    A report from a results file with the same runs names the commit of the file instead, and compares no code.
     """
     copy_declarations(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
@@ -89,10 +89,13 @@ def test_cells_made_by_changed_code_are_named(
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", Live(store, runs), keys, "c0ffee")
     assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0
-    for folder in ("laptop", "laptop-from-results"):
-        for form in ("md", "tex"):
-            written = (tmp_path / "tables" / "built" / folder / f"table5b.{form}").read_text()
-            assert "Computed, at least in part, by code that has changed since then: BYOL." in written
+    built = tmp_path / "tables" / "built"
+    for form in ("md", "tex"):
+        from_home = (built / "laptop" / f"table5b.{form}").read_text()
+        from_file = (built / "laptop-from-results" / f"table5b.{form}").read_text()
+        assert "Computed, at least in part, by code that has changed since then: BYOL." in from_home
+        assert "Our numbers come from results.json, written at commit c0ffee." in from_file
+        assert "code that has changed" not in from_file
 
 
 @pytest.mark.usefixtures("own_checkout")
