@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import csv
+import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -10,24 +12,34 @@ import pytest
 from harness.cli import main
 from tests.support import CHECKOUT
 
+# a command that rebuilds tables from docs/results/, in a block of code or between backticks
+COMMAND = re.compile(
+    r"harness\s+(report(?:\s+(?!harness\b)[\w-]+)*?\s+--from\s+docs/results/[\w.-]+\.json\.gz[^`#\n]*)"
+)
+# the caption, rows and notes of a table; the notes end at an empty line or at the end of a block of code
+TABLE = re.compile(r"^\*\*Table .+\n\n(?:\|.+\n)+\n(?:(?!```).+\n)+", re.MULTILINE)
 
-@pytest.fixture
-def built(own_checkout: Path) -> Path:
-    """Build Tables 5a and 5b from the runs in laptop.json.gz, and return the folder of the tables."""
-    assert main(["report", "5a", "5b", "--from", str(CHECKOUT / "docs" / "results" / "laptop.json.gz")]) == 0
-    return own_checkout / "tables" / "built" / "laptop-from-laptop"
 
-
-def test_the_documents_contain_the_current_results(built: Path) -> None:
-    """Check that README.md contains the current Table 5b, and that the documents' statements about it are true."""
+def test_the_table_in_the_readme_is_what_its_command_prints(
+    own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """Check that README.md shows every line of the table that its command prints, and no other line."""
     readme = (CHECKOUT / "README.md").read_text()
-    lines = (built / "table5b.md").read_text().strip().splitlines()
-    of_this_checkout = (
-        "Our numbers come from laptop.json.gz",
-        "Computed, at least in part, by code that has changed since",
-    )
-    table = [line for line in lines if not line.startswith(of_this_checkout)]
-    assert "\n".join(table).strip() in readme
+    commands = {tuple(command.split()) for command in COMMAND.findall(readme)}
+    assert len(commands) == 1, "README.md must give one command `harness report ... --from docs/results/...`"
+    shutil.copytree(CHECKOUT / "docs" / "results", own_checkout / "docs" / "results")
+    monkeypatch.chdir(own_checkout)
+    assert main(list(commands.pop())) == 0
+    printed, _, paths = capfd.readouterr().out.partition("written: ")
+    assert len(paths.splitlines()) == 1, "only the list of files follows the table"
+    assert printed == "".join(f"\n{table}\n" for table in TABLE.findall(readme))
+
+
+def test_what_the_documents_say_about_the_laptop_profile(own_checkout: Path) -> None:
+    """Check that the documents' statements about Tables 5a and 5b are true for the runs in laptop.json.gz."""
+    assert main(["report", "5a", "5b", "--from", str(CHECKOUT / "docs" / "results" / "laptop.json.gz")]) == 0
+    built = own_checkout / "tables" / "built" / "laptop-from-laptop"
+    table = (built / "table5b.md").read_text().splitlines()
 
     def ours(name: str) -> dict[str, float]:
         rows = csv.DictReader((built / f"table{name}.csv").open())
