@@ -57,7 +57,7 @@ def test_changes_of_numbers_in_the_real_code(tmp_path: Path, files: str, pattern
 
 
 def test_every_module_that_a_run_imports_is_covered(tmp_path: Path) -> None:
-    """Check that only `tracking`, which stores results, is left out of all that `execution` imports, even indirectly."""
+    """Check that of all that `execution` imports, even indirectly, only `tracking` is left out."""
     waiting, reached = list((PACKAGE / "execution").rglob("*.py")), set()
     while waiting:
         if (file := waiting.pop()) not in reached:
