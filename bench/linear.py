@@ -33,7 +33,8 @@ from harness.execution.run import execute
 from harness.models.resnet import ResNet
 from harness.specs.linear import Linear
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.distributed import Ranks
 
 FURTHEST, DEAREST, SHARED = 1e-5, 1.3, 0.8

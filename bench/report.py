@@ -24,7 +24,8 @@ from harness.config.members import Expansion
 from harness.planning.site import read_site
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.run_key import plain
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.sync import sync
 

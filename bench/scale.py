@@ -33,7 +33,8 @@ from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 LARGE = 512  # number of runs for which the starting time is predicted from the measurements
 SAMPLE_SECONDS = 1.0

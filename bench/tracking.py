@@ -13,7 +13,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import store_at
 from tests.support.programs.mlflow_server import Server
 from tests.support.programs.postgres import Postgres

@@ -24,10 +24,11 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
 from harness.specs.base import Subject, subject_of
 from harness.specs.pretraining import Pretrain
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import FINISHED, read_spec
+from harness.tracking.record import FINISHED
 from harness.tracking.results import Live
-from harness.tracking.store import MemoryStore
+from harness.tracking.spec_file import read_spec
 from harness.tracking.sync import sync
 
 if TYPE_CHECKING:

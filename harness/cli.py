@@ -21,7 +21,8 @@ from importlib import import_module
 from typing import NoReturn
 
 from harness import __version__
-from harness.core.errors import ConfigError, UserError, one_line
+from harness.core.errors import ConfigError, UserError
+from harness.core.redaction import one_line
 from harness.core.signals import KEPT
 
 VERBS = {

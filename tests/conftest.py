@@ -32,7 +32,8 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.tracking.attempt import Attempt, begin
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import PREFIX, SqliteStore
 from tests.support import FAIR_RAY, copy_declarations, python_path
 

@@ -26,7 +26,7 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureStore
 from harness.execution import encoders
 from harness.specs.run_key import plain
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import with_golden_home

@@ -16,7 +16,8 @@ from harness.cli import VERBS, main, parse_arguments
 from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.specs.run_key import plain
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.support import CHECKOUT, copy_declarations, python_path
 
 

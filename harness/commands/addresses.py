@@ -9,7 +9,7 @@ from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.config.sweeps import declared_names
 from harness.core.errors import ConfigError
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 
 def address_with_seed(address: str, seed: int | None) -> str:

@@ -7,19 +7,16 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from statistics import mean
 
-from harness.commands.arguments import (
-    add_profile,
-    add_table_names,
-)
+from harness.commands.arguments import add_profile, add_table_names
 from harness.commands.output import pluralize, print_line, print_table, text_table
 from harness.commands.rendering import build_tables, read_layouts
 from harness.commands.selection import expand_tables, parse_table_names
+from harness.core.atomic_write import write_for_user
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_for_user
 from harness.core.limited_process import room_for, run_limited
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.specs.metrics import METRICS, Metric
-from harness.tracking.results import ResultsFile
+from harness.tracking.results_file import ResultsFile
 
 TEXT_COLUMNS, NUMBER_COLUMNS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]
 

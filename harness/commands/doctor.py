@@ -12,16 +12,14 @@ from itertools import groupby
 from rich.console import Console
 from rich.text import Text
 
-from harness.commands.arguments import (
-    add_json,
-    add_selection,
-)
+from harness.commands.arguments import add_json, add_selection
 from harness.commands.datasets import table10_datasets
 from harness.commands.output import print_json
 from harness.commands.planning import plan_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.profile import read_profile
-from harness.core.errors import CheckResult, fail, masked, one_line
+from harness.core.check_result import CheckResult, fail
+from harness.core.redaction import masked, one_line
 from harness.doctor.all_checks import list_checks
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY

@@ -11,7 +11,8 @@ from harness.commands.results import open_store, sync_to_mlflow
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
-from harness.tracking.results import Live, write_results_file
+from harness.tracking.results import Live
+from harness.tracking.results_file import write_results_file
 
 
 def add_arguments(parser: ArgumentParser) -> None:

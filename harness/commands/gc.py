@@ -10,7 +10,7 @@ from harness.commands.output import print_line
 from harness.commands.planning import plan_all_tables
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
-from harness.tracking import garbage_collection
+from harness.tracking import garbage_collection, retire
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -58,7 +58,7 @@ def gc(runs: bool, yes: bool) -> int:
     if errors:
         first, why = next(iter(errors.items()))
         problem = f"{len(errors)} of {len(to_delete)} could not be deleted, such as {first.path} ({why})"
-        raise ConfigError(f"{problem}; {garbage_collection.REMEDY}")
+        raise ConfigError(f"{problem}; {retire.REMEDY}")
     return 0
 
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.table import Table as Grid
 
-from harness.core.errors import one_line
+from harness.core.redaction import one_line
 
 
 def print_line(line: str) -> None:

@@ -18,7 +18,8 @@ from harness.planning.plan import Plan, make_plan
 from harness.planning.progress import title
 from harness.planning.site import Site
 from harness.planning.throughput import speeds
-from harness.tracking.record import RecordError, Runs
+from harness.tracking.record import RecordError
+from harness.tracking.runs_folder import Runs
 
 
 def plan_runs(

@@ -15,11 +15,11 @@ from harness.commands.rendering import ReportDestination, read_layouts, render_r
 from harness.commands.results import read_results_without_sync, sync_and_read_results
 from harness.commands.selection import expand_tables, parse_table_names
 from harness.config.yaml_document import shown
+from harness.core.atomic_write import write_whole
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_whole
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
-from harness.tracking.results import write_results_file
+from harness.tracking.results_file import write_results_file
 
 ALL_RESULTS = "results"
 

@@ -28,7 +28,8 @@ from harness.planning.site import Site, check_built, check_writable, read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
 from harness.scheduling.demand import Rehearsed
-from harness.tracking.record import FEATURES, Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import FEATURES, Runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -15,7 +15,7 @@ from harness.config.declarations import output_root, table_ids
 from harness.config.expand import declared_cells
 from harness.config.members import Expansion
 from harness.config.sweeps import declaration, read_sweep, sweep_folder, sweep_names
-from harness.core.file_io import write_whole
+from harness.core.atomic_write import write_whole
 from harness.planning.plan import Plan
 from harness.planning.progress import lines as board_lines
 from harness.planning.site import Site, check_built

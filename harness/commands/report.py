@@ -6,11 +6,7 @@ from argparse import ArgumentParser
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.commands.arguments import (
-    add_profile,
-    add_seeds,
-    add_table_names,
-)
+from harness.commands.arguments import add_profile, add_seeds, add_table_names
 from harness.commands.datasets import inspect_datasets
 from harness.commands.planning import plan_runs
 from harness.commands.rendering import (
@@ -21,10 +17,11 @@ from harness.commands.rendering import (
     report_folder,
 )
 from harness.commands.selection import expand_tables, parse_table_names
-from harness.core.errors import masked, one_line
 from harness.core.limited_process import room_for, run_limited
+from harness.core.redaction import masked, one_line
 from harness.planning.site import read_site
-from harness.tracking.results import Live, Results, ResultsFile
+from harness.tracking.results import Live, Results
+from harness.tracking.results_file import ResultsFile
 from harness.tracking.sqlite_store import store_at
 
 

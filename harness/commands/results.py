@@ -9,10 +9,12 @@ from harness.commands.output import print_warning
 from harness.core.errors import ConfigError
 from harness.planning.plan import Plan
 from harness.planning.site import Site
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import Live, Results
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import MemoryStore, Store, Stored, StoreError
-from harness.tracking.sync import sync, sync_cached
+from harness.tracking.store import Store, Stored, StoreError
+from harness.tracking.sync import sync
+from harness.tracking.sync_cache import sync_cached
 
 
 def sync_and_read_results(plan: Plan, site: Site) -> Results:

@@ -5,14 +5,12 @@ from __future__ import annotations
 from argparse import ArgumentParser
 
 from harness.commands.addresses import resolve_run_key
-from harness.commands.arguments import (
-    add_run_address,
-)
+from harness.commands.arguments import add_run_address
 from harness.commands.output import print_line, print_warning
 from harness.commands.results import open_store
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
-from harness.tracking import garbage_collection
+from harness.tracking import retire as retire_module
 from harness.tracking.store import StoreError
 from harness.tracking.sync import sync
 
@@ -26,7 +24,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def retire(address: str, profile: str, reason: str) -> int:
     """Retire a run, so that tables leave it out; the next sweep that needs the run trains it again."""
     site = read_site()
-    retired = garbage_collection.retire(site.runs, resolve_run_key(address, profile, site.runs), reason)
+    retired = retire_module.retire(site.runs, resolve_run_key(address, profile, site.runs), reason)
     for record in retired:
         print_line(f"retired {record.kind} {record.key}")
     try:

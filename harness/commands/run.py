@@ -7,12 +7,7 @@ from argparse import ArgumentParser
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from harness.commands.arguments import (
-    NAMES_HELP,
-    add_cells,
-    add_profile,
-    add_seeds,
-)
+from harness.commands.arguments import NAMES_HELP, add_cells, add_profile, add_seeds
 from harness.commands.datasets import ensure_datasets, table10_datasets
 from harness.commands.output import print_line, print_warning
 from harness.commands.planning import plan_runs
@@ -24,9 +19,9 @@ from harness.planning.plan import status as standing
 from harness.planning.progress import title
 from harness.planning.site import Site, check_writable, read_site
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
-from harness.tracking.garbage_collection import retire
+from harness.tracking.background_sync import Syncer
 from harness.tracking.record import Record, RecordError
-from harness.tracking.sync import Syncer
+from harness.tracking.retire import retire
 
 if TYPE_CHECKING:
     from harness.scheduling.driver import Outcome

@@ -43,8 +43,8 @@ from harness.config.sweeps import (
     varied,
     write_sweep,
 )
+from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_json
 from harness.planning.site import read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout

@@ -6,8 +6,9 @@ from argparse import ArgumentParser
 
 from harness.commands.output import print_line
 from harness.config.site_settings import VARIABLES, settings
-from harness.core.errors import ConfigError, masked
+from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
+from harness.core.redaction import masked
 from harness.planning.site import read_site
 
 

@@ -26,8 +26,8 @@ from harness.config.sweeps import (
     varied,
 )
 from harness.config.yaml_document import shown
+from harness.core.atomic_write import write_for_user
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_for_user
 
 
 def add_arguments(parser: ArgumentParser) -> None:

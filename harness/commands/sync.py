@@ -7,7 +7,7 @@ from argparse import ArgumentParser
 from harness.commands.output import print_line
 from harness.commands.planning import plan_all_tables
 from harness.commands.results import open_store, sync_to_mlflow
-from harness.core.errors import masked
+from harness.core.redaction import masked
 from harness.planning.site import read_site
 
 

@@ -16,7 +16,8 @@ from harness.commands.arguments import (
 )
 from harness.commands.output import print_line
 from harness.commands.results import open_store
-from harness.core.errors import ConfigError, masked
+from harness.core.errors import ConfigError
+from harness.core.redaction import masked
 from harness.planning.site import Site, read_site
 from harness.tracking.results import runs_page
 from harness.tracking.store import ARTIFACTS, StoreError

@@ -13,8 +13,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Literal
 
+from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError
-from harness.core.file_io import read_bounded
 from harness.core.from_dict import StructureError, structure, unknown
 from harness.specs.own_method import SETTINGS, Range, limits
 

@@ -18,8 +18,8 @@ from harness.config.method_file import method_settings
 from harness.config.search_space import Search, rounded
 from harness.config.site_settings import experiments_folder
 from harness.config.yaml_document import Document, read_yaml, shown
+from harness.core.atomic_write import write_for_user
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_for_user
 from harness.core.from_dict import structure
 from harness.specs.own_method import SETTINGS
 

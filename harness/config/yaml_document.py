@@ -11,8 +11,8 @@ from typing import Any
 
 import yaml
 
+from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import ConfigError, first_line
-from harness.core.file_io import TooLargeError, read_bounded
 
 # the largest allowed file size in bytes, almost thirty times the size of the project's longest YAML file
 LARGEST = 1_000_000

@@ -1,1 +1,1 @@
-"""Helpers that all other packages may use: errors, atomic file writes, redaction, and safe ways to read files."""
+"""What all other packages may use: errors, atomic writes, redaction, signals, and safe ways to read files."""

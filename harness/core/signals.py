@@ -19,7 +19,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Self
 
-from harness.core.errors import one_line
+from harness.core.redaction import one_line
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # seconds until a process must have ended; SLURM and others often allow 30 s, and ending Python takes a part of them

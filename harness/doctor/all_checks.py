@@ -9,7 +9,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness.core.errors import CheckResult, UserError, ok, warn
+from harness.core.check_result import CheckResult, ok, warn
+from harness.core.errors import UserError
 from harness.doctor import feeding
 from harness.doctor.checkout import check_checkout
 from harness.doctor.cluster import PROBE_TIMEOUT_S, ClusterReport, check_local_ray, check_ray_cluster, check_runs_fit

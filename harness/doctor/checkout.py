@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.core.errors import CheckResult, ok, warn
+from harness.core.check_result import CheckResult, ok, warn
 from harness.tracking.git_commit import current_commit
 
 

@@ -9,7 +9,8 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
-from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
+from harness.core.check_result import CheckResult, fail, failed, ok, warn
+from harness.core.errors import ConfigError
 from harness.core.parallel_map import cores
 from harness.doctor.machine import NodeCheckSettings
 from harness.doctor.packages import SETUP_REMEDY

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from harness.core.errors import CheckResult, DataError, UserError, failed, ok
+from harness.core.check_result import CheckResult, failed, ok
+from harness.core.errors import DataError, UserError
 from harness.data.preparation.inventory import check_lists
 from harness.data.storage.dataset_names import generated
 from harness.data.storage.prepared_dataset import open_dataset

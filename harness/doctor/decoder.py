@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.metadata
 import importlib.util
 
-from harness.core.errors import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
 from harness.doctor.packages import SETUP_REMEDY
 
 

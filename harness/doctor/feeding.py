@@ -11,7 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.core.errors import CheckResult, ok, warn
+from harness.core.check_result import CheckResult, ok, warn
 from harness.core.parallel_map import cores, parallel_map
 from harness.data.augmentation.random_params import Draws, Integers, crop_flip, draw
 from harness.data.storage.prepared_dataset import open_dataset

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from harness.core.errors import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
 from harness.doctor.storage import existing_parent
 from harness.planning.disk_space import peak_bytes
 from harness.planning.plan import Plan

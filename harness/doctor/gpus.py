@@ -8,7 +8,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.errors import CheckResult, fail, first_line, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.errors import first_line
 
 DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
 MIN_FREE_FRACTION = 0.8  # if less than this fraction of a GPU's memory is free, another process is using the GPU

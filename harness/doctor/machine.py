@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from harness.core.errors import CheckResult
+from harness.core.check_result import CheckResult
 from harness.doctor import feeding
 from harness.doctor.feeding import RequiredThroughput
 from harness.doctor.gpus import check_gpus, probe_gpus

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from harness.core.errors import CheckResult, ok, warn
+from harness.core.check_result import CheckResult, ok, warn
 
 # shared memory in bytes, for buffers through which GPUs exchange data, and objects that Ray shares between processes
 MIN_SHARED_MEMORY_BYTES = 2 * 10**9

@@ -20,7 +20,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.core.errors import CheckResult, ConfigError, fail, failed, ok, warn
+from harness.core.check_result import CheckResult, fail, failed, ok, warn
+from harness.core.errors import ConfigError
 from harness.doctor.cluster import ClusterReport
 from harness.doctor.machine import NodeCheckSettings, check_node
 from harness.doctor.runner import run_in_thread

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 
-from harness.core.errors import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
 
 # a process must be allowed to open this many files; a single run opens hundreds: libraries, data, connections to Ray
 MIN_OPEN_FILES = 1024

@@ -11,7 +11,7 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
 from harness.config.declarations import project_root
-from harness.core.errors import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
 
 DISTRIBUTION = "byol-table-harness"
 SETUP_REMEDY = "`make setup` installs the locked versions"

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from harness.core.errors import CheckResult, UserError, fail, failed
+from harness.core.check_result import CheckResult, fail, failed
+from harness.core.errors import UserError
 
 CHECK_TIMEOUT_S = 60.0  # time limit in seconds; importing torch, FFCV or MLflow from a busy disk may take half of it
 Result = TypeVar("Result")

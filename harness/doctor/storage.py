@@ -18,8 +18,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.errors import CheckResult, fail, ok, warn
-from harness.core.file_io import link_once, write_json
+from harness.core.atomic_write import link_once, write_json
+from harness.core.check_result import CheckResult, fail, ok, warn
 
 SMALL_FILE_WRITES = 5  # how many times a small file is written and read
 SLOW_WRITE_S = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s

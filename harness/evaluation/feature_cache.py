@@ -14,7 +14,7 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor
 
-from harness.core.file_io import write_durably
+from harness.core.atomic_write import write_durably
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import Draws, centre_whole
 from harness.data.loading.batch import Integers, labels_of

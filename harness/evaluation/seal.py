@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from harness.core.file_io import write_durably
+from harness.core.atomic_write import write_durably
 from harness.specs.choice import CandidateSpec, Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import EvaluationData

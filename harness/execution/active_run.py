@@ -24,7 +24,9 @@ from harness.specs.base import Run
 from harness.specs.run_key import plain
 from harness.tracking.attempt import Attempt, begin
 from harness.tracking.code_digest import code_digest
-from harness.tracking.record import NETWORK, Origin, Record, Runs, read_spec
+from harness.tracking.record import Origin, Record
+from harness.tracking.runs_folder import NETWORK, Runs
+from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks, from_all_ranks, from_rank_0, world_and_rank

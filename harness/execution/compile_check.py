@@ -18,12 +18,12 @@ from pathlib import Path
 import torch
 from torch import Tensor
 
+from harness.core.atomic_write import write_json
 from harness.core.devices import device_name
-from harness.core.file_io import write_json
 from harness.models.norm import norms
 from harness.specs.base import Precision
 from harness.specs.run_key import plain
-from harness.tracking.record import UPDATE_CHECKS, Runs
+from harness.tracking.runs_folder import UPDATE_CHECKS, Runs
 from harness.training.compilation import (
     TOLERANCES,
     Backend,

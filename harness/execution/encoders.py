@@ -9,7 +9,8 @@ from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import Subject
 from harness.specs.imported import Imported
-from harness.tracking.record import Runs, read_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec
 
 
 def load_encoder(runs: Runs, key: str) -> ResNet:

@@ -34,7 +34,9 @@ from harness.specs.knn import Knn
 from harness.specs.linear import Linear
 from harness.specs.logistic import Logistic
 from harness.specs.segmentation import Segmentation
-from harness.tracking.record import FEATURES, FINISHED, NETWORK, Record, Runs, read_spec
+from harness.tracking.record import FINISHED, Record
+from harness.tracking.runs_folder import FEATURES, NETWORK, Runs
+from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.batches import noise
 from harness.training.compilation import all_ranks_compile, compile_encoder

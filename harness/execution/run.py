@@ -35,7 +35,9 @@ from harness.specs.base import Run
 from harness.specs.datasets import find_own
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import Attempt, BusyError, TakenOverError
-from harness.tracking.record import FINISHED, Record, RecordError, Runs, read_spec
+from harness.tracking.record import FINISHED, Record, RecordError
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import from_rank_0

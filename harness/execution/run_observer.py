@@ -18,7 +18,7 @@ from statistics import fmean
 from typing import TYPE_CHECKING
 
 from harness.config.search_space import RUNG_METRICS
-from harness.core.file_io import write_whole
+from harness.core.atomic_write import write_whole
 from harness.tracking.metric_log import MetricLog
 
 if TYPE_CHECKING:  # `harness plan` also uses this module, and must not import torch

@@ -13,8 +13,9 @@ from pathlib import Path
 import torch
 
 from harness.config.method_file import COPY, read_copy
-from harness.core.errors import ConfigError, first_line, one_line
-from harness.core.file_io import read_bounded
+from harness.core.bounded_read import read_bounded
+from harness.core.errors import ConfigError, first_line
+from harness.core.redaction import one_line
 from harness.core.signals import StopSignal, say
 from harness.execution.context import RunContext, online_classifier, online_knn, requested_scratch
 from harness.execution.run import DiskFullError, execute
@@ -22,7 +23,9 @@ from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import BusyError, busy_among
-from harness.tracking.record import FINISHED, Runs, read_spec, write_spec
+from harness.tracking.record import FINISHED
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.precision import precision_of, prepare_device
 

@@ -12,8 +12,8 @@ import torch
 from safetensors.torch import save
 from torch import Tensor
 
+from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_durably
 from harness.data.augmentation.random_params import CENTRE
 from harness.interop.conventions import TORCH, Conventions
 from harness.models.tensor_files import load_tensors
@@ -22,7 +22,8 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import Imported
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
-from harness.tracking.record import Runs, read_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec
 
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 KNOWN = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}

@@ -13,8 +13,8 @@ from torch import Tensor
 
 from harness.config.declarations import folder_of_kind
 from harness.config.yaml_document import read_yaml
+from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.core.file_io import write_durably
 from harness.interop.conventions import DEEPMIND, SIMCLR, TORCH, Conventions
 from harness.interop.deepmind_pickle import read_haiku
 from harness.interop.infer_architecture import MismatchError, fit
@@ -24,7 +24,9 @@ from harness.interop.torch_files import read_safetensors, read_torch
 from harness.models.tensor_files import save_tensors, tensors_sha256
 from harness.specs.imported import Imported
 from harness.specs.run_key import plain, run_key
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
 

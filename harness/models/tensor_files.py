@@ -11,8 +11,8 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor
 
+from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.core.file_io import write_durably
 
 
 def save_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:

@@ -15,7 +15,8 @@ from rich.text import Text
 from harness.core.units import format_duration
 from harness.planning.plan import Plan
 from harness.planning.progress import Board, Line, progress, title
-from harness.tracking.record import FINISHED, Runs
+from harness.tracking.record import FINISHED
+from harness.tracking.runs_folder import Runs
 
 POLL_SECONDS = 1.0
 PLAIN_SECONDS = 20.0

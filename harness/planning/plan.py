@@ -15,8 +15,9 @@ from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import seems_free
 from harness.tracking.code_digest import by_other_code
-from harness.tracking.record import FINISHED, Record, RecordError, Runs
-from harness.tracking.store import NAME
+from harness.tracking.mlflow_tags import NAME
+from harness.tracking.record import FINISHED, Record, RecordError
+from harness.tracking.runs_folder import Runs
 
 Status = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from harness.core.units import format_duration
 from harness.execution.run_observer import RunProgress, read_progress
 from harness.planning.plan import Plan, Planned, status
-from harness.tracking.record import FINISHED, Runs
+from harness.tracking.record import FINISHED
+from harness.tracking.runs_folder import Runs
 
 # A run is reported if it makes no update for the usual time of STUCK_UPDATES updates, and for at least STUCK_SECONDS,
 # because compiling or scoring a network can take several minutes.

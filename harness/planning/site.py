@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.config.site_settings import Setting, data_folder, experiments_folder, home_folder, settings
 from harness.core.errors import ConfigError
 from harness.execution.context import online_classifier, online_knn
-from harness.tracking.record import REHEARSAL, Runs
+from harness.tracking.runs_folder import REHEARSAL, Runs
 
 SMALLEST_PART = 0.01  # the smallest fraction of a GPU that a run may use
 

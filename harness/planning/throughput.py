@@ -13,7 +13,9 @@ from harness.planning.machines import Machine
 from harness.specs.base import Run, subject_of
 from harness.specs.costs import Form, Work
 from harness.specs.kinds import spec_from
-from harness.tracking.record import REHEARSAL, UPDATE_CHECKS, Record, RecordError, Runs, read_spec
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import REHEARSAL, UPDATE_CHECKS, Runs
+from harness.tracking.spec_file import read_spec
 
 
 def speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:

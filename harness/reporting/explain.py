@@ -7,7 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 from harness.config.members import Expansion
-from harness.core.errors import masked
+from harness.core.redaction import masked
 from harness.reporting.tables.collect import collect_results
 from harness.specs.base import Spec
 from harness.tracking.record import Record

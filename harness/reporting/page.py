@@ -19,7 +19,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoes
 from markupsafe import Markup
 
 from harness.config.members import Expansion
-from harness.core.file_io import write_whole
+from harness.core.atomic_write import write_whole
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.learning_curves import CurveReader, SeedCurve

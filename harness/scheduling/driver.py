@@ -32,7 +32,8 @@ from harness.tracking.attempt import reclaim
 from harness.tracking.garbage_collection import delete_features
 from harness.tracking.git_commit import current_commit
 from harness.tracking.lease import Heartbeat, write_lease
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 if TYPE_CHECKING:  # importing these modules takes seconds, because they import the rest of Ray
     from ray.tune import Callback

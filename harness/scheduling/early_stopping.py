@@ -27,11 +27,12 @@ from harness.config.sweeps import (
     stopped_file,
     sweep_names,
 )
-from harness.core.file_io import write_json
+from harness.core.atomic_write import write_json
 from harness.planning.plan import Plan, Planned
 from harness.planning.progress import title
 from harness.scheduling.search_algorithms import measured
-from harness.tracking.record import STOPPED_EARLY, RecordError, Runs
+from harness.tracking.record import RecordError
+from harness.tracking.runs_folder import STOPPED_EARLY, Runs
 
 # For each scheduler, the parts of a training after which it is compared; trainings measure their accuracy after every
 # tenth. In the first tenth, during the warm-up, the best learning rates are not the best yet.

@@ -15,8 +15,9 @@ from ray._private import ray_constants
 from ray._private.utils import read_ray_address
 
 import harness
-from harness.core.errors import ConfigError, first_line, masked
+from harness.core.errors import ConfigError, first_line
 from harness.core.parallel_map import cores
+from harness.core.redaction import masked
 from harness.scheduling import RAY_ENVIRONMENT
 from harness.scheduling.nodes import resources
 from harness.scheduling.versions import check_alike

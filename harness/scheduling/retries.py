@@ -17,7 +17,8 @@ from ray.tune import Callback
 from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError, in_words, is_loss, last_line
 from harness.tracking.attempt import fail
 from harness.tracking.lease import read_owner
-from harness.tracking.record import RecordError, Runs
+from harness.tracking.record import RecordError
+from harness.tracking.runs_folder import Runs
 
 OWN_RETRIES = 2  # a run that raises an error is tried again twice, from its last checkpoint
 # Cloud providers often take nodes away, so only the workers that were lost since the run's last checkpoint count.

@@ -12,7 +12,7 @@ import numpy as np
 from harness.config.search_space import RUNG_METRICS, Range, Search, space
 from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 # Optuna proposes this many combinations at a time, and gets their results before it proposes the next ones
 AT_ONCE = 8

@@ -24,7 +24,7 @@ from harness.scheduling.nodes import own_node, suitable
 from harness.scheduling.scheduler import ELSEWHERE, STOPPED
 from harness.scheduling.versions import SAME_VERSIONS, differences, versions
 from harness.tracking.attempt import BusyError, fail
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from harness.training.loop import Stopped
 
 

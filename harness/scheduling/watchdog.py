@@ -17,7 +17,7 @@ from harness.execution.run_observer import read_progress
 from harness.planning.progress import patience_s
 from harness.scheduling.nodes import on_node
 from harness.tracking.lease import Owner, last_beat, read_owner
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 LOOK_SECONDS = 60.0
 # Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.

@@ -24,9 +24,10 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from harness.core.file_io import create_json, left_behind, link_once, passing, sync_folder, write_json
+from harness.core.atomic_write import create_json, left_behind, link_once, passing, sync_folder, write_json
 from harness.tracking.lease import Heartbeat, abandoned, abandoned_among, read_owner, seems_abandoned, write_lease
-from harness.tracking.record import FINISHED, RECORD, STARTED, Record, Runs, attempt_number
+from harness.tracking.record import FINISHED, Record
+from harness.tracking.runs_folder import RECORD, STARTED, Runs, attempt_number
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that
 # the copied log contains all metrics up to the copied checkpoint.

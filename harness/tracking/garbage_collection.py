@@ -1,4 +1,4 @@
-"""Retire runs, so that tables leave them out, and find files and runs that can be deleted."""
+"""Find files and runs that can be deleted."""
 
 from __future__ import annotations
 
@@ -6,33 +6,14 @@ import json
 import shutil
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.errors import ConfigError
-from harness.core.file_io import left_behind
+from harness.core.atomic_write import left_behind
 from harness.tracking.attempt import busy_among
 from harness.tracking.lease import abandoned, abandoned_among
-from harness.tracking.record import FEATURES, NETWORK, RECORD, Record, RecordError, Runs, last_attempt
-
-REMEDY = "run this command as a user, and on a machine, that can write there"
-
-
-def retire(runs: Runs, key: str, reason: str) -> list[Record]:
-    """Retire a run, and all runs that evaluate it or compare it with other candidates; return their new records."""
-    if runs.read(key) is None:
-        raise ConfigError(f"there is no run {key} in {runs.path}")
-    records = [record for one in runs.keys() if (record := _readable(runs, one)) is not None]  # noqa: SIM118
-    chosen = [record for record in records if record.key == key or key in _made_of(record)]
-    retired = [replace(record, state="retired", error=reason) for record in chosen]
-    try:
-        for folder in busy_among(runs.folder(record.key) for record in chosen):
-            raise ConfigError(f"{folder.parent.name} is running; stop its sweep first")
-        for record in retired:
-            runs.write(record)
-    except OSError as error:
-        raise ConfigError(f"{runs.path} cannot be written ({error.strerror}); {REMEDY}") from None
-    return retired
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import FEATURES, NETWORK, RECORD, Runs, last_attempt
 
 
 @dataclass(frozen=True)
@@ -173,18 +154,6 @@ def _within(base: Path, record: Record | None, awaited: bool) -> Iterator[Rubbis
     for name, why in ((NETWORK, "the choice is made"), (FEATURES, "no evaluation needs them any more")):
         if (folder / name).exists() and not awaited:
             yield _found(folder / name, why)
-
-
-def _made_of(record: Record) -> set[object]:
-    """Return the keys of the encoder that a run evaluates, and of the candidates from which it chooses the best."""
-    return {record.spec.get("subject"), *record.spec.get("candidates", ())}
-
-
-def _readable(runs: Runs, key: str) -> Record | None:
-    try:
-        return runs.read(key)
-    except RecordError:
-        return None
 
 
 def _found(path: Path, why: str) -> Rubbish:

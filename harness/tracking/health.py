@@ -20,7 +20,8 @@ from sqlalchemy import Connection, create_engine, inspect, text
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import SQLAlchemyError
 
-from harness.core.errors import CheckResult, fail, masked, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.redaction import masked
 from harness.tracking.store import EXPERIMENT
 
 DATABASES = ("sqlite", "postgresql", "mysql", "mssql")

@@ -18,7 +18,8 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.core.file_io import process_exists, process_space, write_whole
+from harness.core.atomic_write import write_whole
+from harness.core.processes import process_exists, process_space
 
 LEASE = "lease.json"
 HEARTBEAT_SECONDS = 5.0

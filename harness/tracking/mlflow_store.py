@@ -28,8 +28,8 @@ from mlflow.tracking import MlflowClient
 from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
-from harness.core.errors import masked
-from harness.tracking import store
+from harness.core.redaction import masked
+from harness.tracking import mlflow_tags, store
 from harness.tracking.metric_log import Point
 from harness.tracking.record import Record
 from harness.tracking.store import EXPERIMENT, Stored, StoreError
@@ -104,7 +104,7 @@ class MlflowStore:
     def put(
         self, record: Record, points: Iterable[Point], stamp: str, labels: Mapping[str, str], forgotten: int = 0
     ) -> Stored:
-        tags, told = {**labels, **store.tags(record, stamp, forgotten)}, list(points)
+        tags, told = {**labels, **mlflow_tags.tags(record, stamp, forgotten)}, list(points)
         with self._speaking() as client:
             for left in reversed(range(ATTEMPTS)):
                 try:
@@ -129,7 +129,7 @@ class MlflowStore:
         _log_metrics(client, run_id, record, points)
         for name in run.data.tags.keys() - tags.keys():
             # remove tags that describe an earlier end of the run and are no longer valid
-            if name.startswith(store.ENDING):
+            if name.startswith(mlflow_tags.ENDING):
                 client.delete_tag(run_id, name)
         if record.ended_unix_s is None:
             client.update_run(run_id, status="RUNNING")
@@ -153,13 +153,13 @@ class MlflowStore:
         client.create_run(
             self._experiment,
             start_time=round(record.started_unix_s * 1000),
-            tags={store.KEY: record.key} | {name: tags[name] for name in store.BEGINNING},
-            run_name=tags.get(store.NAME, f"{record.kind}-{record.key}"),
+            tags={mlflow_tags.KEY: record.key} | {name: tags[name] for name in mlflow_tags.BEGINNING},
+            run_name=tags.get(mlflow_tags.NAME, f"{record.kind}-{record.key}"),
         )
         run = self._only_run(client, record)
-        if run is None or any(run.data.tags.get(name) != tags[name] for name in store.BEGINNING):
+        if run is None or any(run.data.tags.get(name) != tags[name] for name in mlflow_tags.BEGINNING):
             raise MlflowException.invalid_parameter_value(f"another process is also sending {record.key}")
-        params = [Param(name, value) for name, value in store.parameters(record.spec)]
+        params = [Param(name, value) for name, value in mlflow_tags.parameters(record.spec)]
         for start in range(0, len(params), PARAMS):
             client.log_batch(run.info.run_id, params=params[start : start + PARAMS])
         return run
@@ -189,7 +189,7 @@ class MlflowStore:
             end = page[-1].info.start_time if len(page) == size else math.inf
             own = [run for run in page if run.info.start_time in requested and run.info.start_time < end]
             for run in own:
-                found.setdefault(run.data.tags.get(store.KEY), []).append(run)
+                found.setdefault(run.data.tags.get(mlflow_tags.KEY), []).append(run)
             first = bisect.bisect_left(times_unix_ms, end)
             size = 2 * size if end == earliest else min(PAGE, 2 * len(own) + 2)
         return found
@@ -201,7 +201,7 @@ class MlflowStore:
         while True:
             page = client.search_runs([self._experiment], max_results=PAGE, order_by=list(OLDEST), page_token=token)
             for run in page:
-                key = run.data.tags.get(store.KEY)
+                key = run.data.tags.get(mlflow_tags.KEY)
                 if key in requested:
                     found.setdefault(key, []).append(run)
             token = page.token
@@ -210,9 +210,9 @@ class MlflowStore:
 
     def _runs(self, client: Any, key: str, began: float | None) -> list[Run]:
         """Return the latest runs with a key; if `began` is given, return only runs that started at this time."""
-        condition = f"tags.`{store.KEY}` = '{key}'"
+        condition = f"tags.`{mlflow_tags.KEY}` = '{key}'"
         if began is not None:
-            condition += f" AND tags.`{store.STARTED}` = '{began!r}'"
+            condition += f" AND tags.`{mlflow_tags.STARTED}` = '{began!r}'"
         found: list[Run] = client.search_runs([self._experiment], condition, max_results=DOUBLES, order_by=list(LATEST))
         return found
 
@@ -284,12 +284,12 @@ def _experiment(client: Any, artifacts: str | None) -> str:
 
 
 def _meant(runs: Sequence[Run], began: float | None) -> Run | None:
-    run_id = store.meant([(run.info.run_id, run.data.tags) for run in runs], began)
+    run_id = mlflow_tags.meant([(run.info.run_id, run.data.tags) for run in runs], began)
     return next((run for run in runs if run.info.run_id == run_id), None)
 
 
 def _stored(key: str, run: Run) -> Stored:
-    return store.stored(key, run.info.run_id, run.info.experiment_id, run.data.tags, run.data.metrics)
+    return mlflow_tags.stored(key, run.info.run_id, run.info.experiment_id, run.data.tags, run.data.metrics)
 
 
 def _run_tags(tags: Mapping[str, str]) -> list[RunTag]:
@@ -300,8 +300,8 @@ def _still_holds(run: Run, record: Record, forgotten: int) -> bool:
     """Return whether everything that MLflow has stored for a run is still valid, so that new data can be added."""
     if run.data.tags.get("harness.forgotten", "0") != str(forgotten):
         return False
-    costs = {f"{store.COST}{name}": value for name, value in record.cost.items()}
-    held = {name: value for name, value in run.data.metrics.items() if name.startswith(store.COST)}
+    costs = {f"{mlflow_tags.COST}{name}": value for name, value in record.cost.items()}
+    held = {name: value for name, value in run.data.metrics.items() if name.startswith(mlflow_tags.COST)}
     told, ours = {**_stored(record.key, run).results, **held}, {**record.results, **costs}
     return all(name in ours and _same(value, ours[name]) for name, value in told.items())
 
@@ -320,8 +320,8 @@ def _log_metrics(client: Any, run_id: str, record: Record, points: Iterable[Poin
         Metric(name, value, point.time_unix_ms, point.step) for point in points for name, value in point.metrics.items()
     ]
     ended = round((record.ended_unix_s or record.started_unix_s) * 1000)
-    metrics += [Metric(f"{store.RESULT}{name}", value, ended, 0) for name, value in record.results.items()]
-    metrics += [Metric(f"{store.COST}{name}", value, ended, 0) for name, value in record.cost.items()]
+    metrics += [Metric(f"{mlflow_tags.RESULT}{name}", value, ended, 0) for name, value in record.results.items()]
+    metrics += [Metric(f"{mlflow_tags.COST}{name}", value, ended, 0) for name, value in record.cost.items()]
     for start in range(0, len(metrics), BATCH):
         client.log_batch(run_id, metrics=metrics[start : start + BATCH])
 

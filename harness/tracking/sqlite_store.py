@@ -12,8 +12,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from harness.core.errors import masked
-from harness.tracking import store
+from harness.core.redaction import masked
+from harness.tracking import mlflow_tags, store
 from harness.tracking.metric_log import Point
 from harness.tracking.record import Record
 from harness.tracking.store import Store, Stored, StoreError
@@ -110,7 +110,7 @@ def _schema(database: sqlite3.Connection) -> str | None:
 def _read(database: sqlite3.Connection, keys: list[str], began: Mapping[str, float]) -> dict[str, Stored]:
     # for each run key, the id of every MLflow run and of its experiment
     with_key: defaultdict[str, dict[str, str]] = defaultdict(dict)
-    for key, run, experiment in database.execute(_RUNS, (store.KEY, json.dumps(keys), store.EXPERIMENT)):
+    for key, run, experiment in database.execute(_RUNS, (mlflow_tags.KEY, json.dumps(keys), store.EXPERIMENT)):
         with_key[key][run] = str(experiment)
     tags: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for run, name, text in database.execute(_TAGS, (json.dumps([run for runs in with_key.values() for run in runs]),)):
@@ -118,12 +118,14 @@ def _read(database: sqlite3.Connection, keys: list[str], began: Mapping[str, flo
     chosen = {
         key: run
         for key, runs in with_key.items()
-        if (run := store.meant([(one, tags[one]) for one in runs], began.get(key)))
+        if (run := mlflow_tags.meant([(one, tags[one]) for one in runs], began.get(key)))
     }
     metrics: defaultdict[str, dict[str, float]] = defaultdict(dict)
     for run, name, value, is_nan in database.execute(_METRICS, (json.dumps(list(chosen.values())),)):
         metrics[run][name] = math.nan if is_nan else value
-    return {key: store.stored(key, run, with_key[key][run], tags[run], metrics[run]) for key, run in chosen.items()}
+    return {
+        key: mlflow_tags.stored(key, run, with_key[key][run], tags[run], metrics[run]) for key, run in chosen.items()
+    }
 
 
 def store_at(uri: str) -> Store:

@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
-import gzip
-import json
-import threading
-import zlib
-from collections.abc import Callable, Container, Iterable, Mapping
-from dataclasses import dataclass, field, replace
-from pathlib import Path
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 
-from harness.core.file_io import write_whole
 from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.record import FINISHED, STOPPED_EARLY, Record, RecordError, Runs
-from harness.tracking.sqlite_store import PREFIX
-from harness.tracking.store import NAME, STARTED, Store, Stored, StoreError
+from harness.tracking.mlflow_tags import NAME
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import STOPPED_EARLY, Runs
+from harness.tracking.store import Store, Stored
 
 FORM = 4  # increase this number when MLflow should store other data, so that every run is sent again
-AT_ONCE = 16  # how many runs a sweep sends at a time; each takes about 15 file operations
-# A server needs about 7 ms for each run that it returns. Its earlier answers are reused for at least this many runs.
-CACHED_FROM_RUNS = 1000
-CACHE = "mlflow-cache.json.gz"  # the file with these answers, beside the folder of all runs
 
 
 def _stamp(runs: Runs, key: str) -> str:
@@ -107,132 +98,3 @@ def sync(
     if mended:
         warn(f"MLflow differed from the records of {', '.join(mended)}; it has been corrected")
     return changed
-
-
-def sync_cached(
-    runs: Runs,
-    store: Store,
-    keys: list[str],
-    labels: Mapping[str, Mapping[str, str]],
-    warn: Callable[[str], None],
-    rebuild: bool = False,
-    verify: bool = False,
-) -> tuple[list[str], dict[str, Stored]]:
-    """Do what `sync` does, with a single query for thousands of unchanged runs.
-
-    Return the keys of the runs that were sent, and all runs as MLflow has them now. Every run is looked up if `verify`
-    is set, or if that is cheap: for few runs, or in a local database.
-    """
-    file, remote = runs.path.with_name(CACHE), not store.uri.startswith(PREFIX)
-    many = remote and len(keys) >= CACHED_FROM_RUNS
-    cached = _read_cache(file) if remote else {}
-    if cached and (rebuild or not _has_latest(store, cached)):
-        cached = {}
-        _write_cache(file, cached, warn)  # at once, because sending may be interrupted
-    reused = cached.keys() & keys if many and not verify else ()
-    found = {key: cached[key] for key in reused if _is_current(runs, cached[key], labels)}
-    sent = sync(runs, store, [key for key in keys if key not in found], labels, warn, rebuild, found)
-    found |= store.find(began := runs.began(sent), began)
-    updated = cached | {key: run for key, run in found.items() if run.state in FINISHED}
-    if (many or cached) and updated != cached:
-        _write_cache(file, updated, warn)
-    return sent, found
-
-
-def _is_current(runs: Runs, stored: Stored, labels: Mapping[str, Mapping[str, str]]) -> bool:
-    """Return whether a run has neither changed nor got new labels since MLflow returned it."""
-    try:
-        stamp = _stamp(runs, stored.key)
-    except OSError:  # `sync` deals with runs that are deleted or unreadable
-        return False
-    own = _joined(stored.key, stored.labels, labels.get(stored.key, {}))
-    return stored.intact and stored.stamp == stamp and own.items() <= stored.labels.items()
-
-
-def _has_latest(store: Store, cached: Mapping[str, Stored]) -> bool:
-    """Return whether MLflow still has the run whose record was written last.
-
-    Another server lacks this run, and so does a server that was emptied or restored from an older backup.
-    """
-    latest = max(cached.values(), key=lambda stored: int(stored.stamp.split(":")[1]))
-    found = store.find([latest.key], {latest.key: float(latest.labels[STARTED])}).get(latest.key)
-    return found is not None and (found.run_id, found.stamp) == (latest.run_id, latest.stamp)
-
-
-def _read_cache(file: Path) -> dict[str, Stored]:
-    """Return the cached runs, or none if the file is missing or fails gzip's checksum."""
-    try:
-        return {run["key"]: Stored(**run) for run in json.loads(gzip.decompress(file.read_bytes()))}
-    except (EOFError, LookupError, OSError, TypeError, ValueError, zlib.error):
-        return {}
-
-
-def _write_cache(file: Path, cached: Mapping[str, Stored], warn: Callable[[str], None]) -> None:
-    try:
-        write_whole(file, gzip.compress(json.dumps([vars(run) for run in cached.values()]).encode(), compresslevel=1))
-    except OSError as error:
-        warn(f"{file} cannot be written ({error.strerror}), so the next report asks MLflow for these runs again")
-
-
-@dataclass
-class Syncer:
-    """Copies new results to MLflow in the background during a sweep.
-
-    Only runs that can have changed are read: those whose keys are in `begun`, until they have been sent with their end.
-    They take turns, so that shared storage gets few requests. The report after the sweep sends whatever is left.
-
-    If MLflow does not answer, the user gets a single warning, and the results are sent later.
-    """
-
-    runs: Runs
-    store: Store
-    keys: list[str]
-    begun: Container[str]
-    labels: Mapping[str, Mapping[str, str]]
-    warn: Callable[[str], None]
-    every_seconds: float = 10.0
-    _stop: threading.Event = field(default_factory=threading.Event)
-    _thread: threading.Thread | None = None
-    _said: set[str] = field(default_factory=set)
-
-    def __enter__(self) -> Syncer:
-        self._thread = threading.Thread(target=self._work, name="sync", daemon=True)
-        self._thread.start()
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self._stop.set()
-        if self._thread is not None:
-            self._thread.join()
-
-    def _warn_once(self, line: str) -> None:
-        if line not in self._said:
-            self._said.add(line)
-            self.warn(line)
-
-    def send(self) -> None:
-        """Send the runs whose turn it is."""
-        due = [key for key in self.keys if key in self.begun][:AT_ONCE]
-        going = [key for key in due if not self._has_ended(key)]  # read first, because a run may end while it is sent
-        sync(self.runs, self.store, due, self.labels, self._warn_once)
-        self.keys = [key for key in self.keys if key not in due] + going
-
-    def _has_ended(self, key: str) -> bool:
-        try:
-            record = self.runs.read(key)
-        except (OSError, RecordError):  # `sync` warns about this run
-            return False
-        return record is not None and record.state in FINISHED
-
-    def _work(self) -> None:
-        warned = False
-        while not self._stop.wait(self.every_seconds):
-            try:
-                self.send()
-                warned = False
-            except StoreError as error:
-                if not warned:
-                    self.warn(f"{error}; results are kept in {self.runs.path} and will be sent later")
-                warned = True
-            except OSError as error:  # shared storage fails now and then, and the next attempt usually succeeds
-                self._warn_once(f"{self.runs.path} cannot be read at the moment ({error}); trying again")

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO
 
 import torch
 
-from harness.core.file_io import write_durably
+from harness.core.atomic_write import write_durably
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
 

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import CELLS, Checkout, edited
 from tests.support.processes import Child
 

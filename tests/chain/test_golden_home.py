@@ -14,7 +14,7 @@ from harness.config.expand import expand
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout, as_before, with_golden_home
 
 UPDATES = 20

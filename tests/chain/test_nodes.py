@@ -26,7 +26,8 @@ from harness.execution.run import execute
 from harness.execution.run_observer import read_progress
 from harness.tracking.lease import read_owner
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.support import RAY_HEAD, python_path
 from tests.support.checkout import Checkout, edited
 from tests.support.planted_faults import assert_rehearsal_finds

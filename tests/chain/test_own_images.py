@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.data.raw_files.synthetic import jpeg, picture, put
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout, edited
 
 TESTED = {

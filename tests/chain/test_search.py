@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import UNTRAINED, expand
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout
 
 pytestmark = [pytest.mark.soak, pytest.mark.ray, pytest.mark.timeout(1200)]

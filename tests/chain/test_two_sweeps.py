@@ -10,7 +10,8 @@ import pytest
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs, read_spec, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 from tests.support.stress.sweep_faults import COMMAND, ISOLATED

@@ -11,7 +11,7 @@ from harness.config.expand import expand
 from harness.specs.base import Spec
 from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record
-from harness.tracking.results import write_results_file
+from harness.tracking.results_file import write_results_file
 from tests.support.sample_report import Held
 
 

@@ -15,7 +15,8 @@ from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.support import copy_declarations
 
 TWELVE = sorted(name for name in COUNTED_DATASETS if name not in ("imagenet", "voc2012", "places365"))

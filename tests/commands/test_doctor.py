@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from harness.commands import doctor as subject
-from harness.core.errors import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail, ok, warn
 
 Told = Callable[..., tuple[int, list[str]]]
 

@@ -18,7 +18,8 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.site import read_site
 from harness.specs.imported import Imported
-from harness.tracking.record import Record, write_spec
+from harness.tracking.record import Record
+from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
 
 

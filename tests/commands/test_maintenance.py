@@ -14,10 +14,12 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand
 from harness.specs.pretraining import Pretrain
-from harness.tracking.record import Record, Runs
-from harness.tracking.results import ResultsFile
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.mlflow_tags import NAME
+from harness.tracking.record import Record
+from harness.tracking.results_file import ResultsFile
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import NAME, MemoryStore
 from tests.support import CHECKOUT
 
 

@@ -13,7 +13,8 @@ from harness.cli import main
 from harness.config.expand import UNTRAINED, expand
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
-from harness.tracking.record import Runs, read_spec, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLES
 

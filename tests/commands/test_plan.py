@@ -20,7 +20,8 @@ from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.specs.run_key import plain
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 IMAGENET = ("--profile", "imagenet")
 

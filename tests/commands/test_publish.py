@@ -18,9 +18,11 @@ from harness.config.expand import expand
 from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
-from harness.tracking.record import Record, Runs, write_spec
-from harness.tracking.results import ResultsFile
-from harness.tracking.store import MemoryStore
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.record import Record
+from harness.tracking.results_file import ResultsFile
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
 

@@ -12,10 +12,12 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand
 from harness.tracking.code_digest import code_digest
-from harness.tracking.record import Record, Runs
-from harness.tracking.results import Live, write_results_file
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.record import Record
+from harness.tracking.results import Live
+from harness.tracking.results_file import write_results_file
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import SqliteStore
-from harness.tracking.store import MemoryStore
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, as_before
 

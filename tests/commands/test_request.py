@@ -14,7 +14,8 @@ from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.figure_yaml import figure_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,8 @@ import pytest
 from harness.cli import main
 from harness.config.expand import declared_cells, expand
 from harness.tracking.code_digest import code_digest
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.support import copy_declarations
 
 

@@ -11,7 +11,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import UNTRAINED, expand
 from harness.config.sweeps import declaration, read_sweep, stopped_file
-from harness.core.file_io import write_json
+from harness.core.atomic_write import write_json
 from harness.tracking.record import Record
 
 pytestmark = pytest.mark.usefixtures("elsewhere")

@@ -14,9 +14,10 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand
-from harness.tracking.record import Record, Runs
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import MemoryStore
 from harness.tracking.sync import sync
 from tests.support.programs.postgres import free_port
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pickle
 
-from harness.core.errors import ConfigError, DataError, fail, failed
+from harness.core.errors import ConfigError, DataError
 
 
 def test_an_error_prints_its_parts_as_one_sentence() -> None:
@@ -23,11 +23,3 @@ def test_an_error_can_be_pickled() -> None:
         "fetch it again",
         "damaged; fetch it again",
     )
-
-
-def test_a_finding_has_the_remedy_of_its_error() -> None:
-    """Check that a failed check of `harness doctor` prints the error's remedy, or a default if the error has none."""
-    assert failed("room", ConfigError("too small: 1 CPU; 2 CPU", "ask for less"), "x") == fail(
-        "room", "too small: 1 CPU; 2 CPU", "ask for less"
-    )
-    assert failed("room", ConfigError("too small"), "add nodes") == fail("room", "too small", "add nodes")

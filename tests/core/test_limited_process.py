@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import DataError, UserError
-from harness.core.file_io import process_exists
 from harness.core.limited_process import GROWTH, ROOM, room_for, run_limited
+from harness.core.processes import process_exists
 from tests.support import python_path
 from tests.support.processes import Child
 

@@ -32,7 +32,8 @@ from harness.data.storage.source import SPLITS
 from harness.planning.machines import machine_named
 from harness.planning.throughput import speeds
 from harness.specs.datasets import DATASETS, find_own
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.data.test_every_dataset import middle, silent
 
 CLASSES = ("daisy", "rose", "tulip")

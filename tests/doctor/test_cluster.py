@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.members import Expansion
-from harness.core.errors import CheckResult
+from harness.core.check_result import CheckResult
 from harness.doctor import cluster
 from harness.doctor.cluster import check_local_ray, check_ray_cluster, check_runs_fit
 from harness.doctor.machine import NodeCheckSettings

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand
-from harness.core.errors import CheckResult, ok
+from harness.core.check_result import CheckResult, ok
 from harness.data.preparation.prepare import prepare
 from harness.doctor.datasets import check_datasets
 from harness.planning.cost_model import Scale
@@ -18,7 +18,7 @@ from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
 from harness.specs.evaluation_data import FinetuneData
 from harness.specs.finetune import Finetune
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ import pytest
 pytest.importorskip("ray")
 from ray.cluster_utils import Cluster
 
-from harness.core.errors import CheckResult
-from harness.core.file_io import write_json
+from harness.core.atomic_write import write_json
+from harness.core.check_result import CheckResult
 from harness.doctor import node_probe
 from harness.doctor.cluster import check_ray_cluster
 from harness.doctor.machine import NodeCheckSettings, check_node

@@ -11,7 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.core.errors import CheckResult, ConfigError, fail, ok
+from harness.core.check_result import CheckResult, fail, ok
+from harness.core.errors import ConfigError
 from harness.doctor import runner
 from harness.doctor.runner import Check, run_checks, run_in_thread
 

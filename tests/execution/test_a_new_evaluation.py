@@ -14,7 +14,8 @@ from harness.execution.evaluate import RUNNERS
 from harness.execution.run import execute
 from harness.specs.kinds import EVALUATION_CONFIGS, KINDS
 from harness.specs.metrics import METRICS, Metric
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from tests.support import copy_declarations
 from tests.support.runs.nearest_mean import NearestMean, run_nearest_mean
 

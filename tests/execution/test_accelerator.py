@@ -26,7 +26,9 @@ from harness.specs.logistic import Logistic
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import on_two_ranks
 

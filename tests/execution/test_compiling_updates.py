@@ -19,7 +19,8 @@ from harness.models.resnet import Stem, recompute
 from harness.planning.cost_model import costs
 from harness.planning.machines import machine_named
 from harness.planning.throughput import speeds
-from harness.tracking.record import UPDATE_CHECKS, Runs, write_spec
+from harness.tracking.runs_folder import UPDATE_CHECKS, Runs
+from harness.tracking.spec_file import write_spec
 from harness.training import compilation
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining, pretraining_task

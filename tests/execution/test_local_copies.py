@@ -27,7 +27,8 @@ from harness.execution.run_observer import RunObserver
 from harness.planning.site import read_site
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from harness.execution.standalone import train
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.runs.own_methods import EXAMPLES, own
 
 

@@ -18,7 +18,8 @@ from harness.execution.run_observer import KILLED, CheckpointLostError
 from harness.scheduling.failures import in_words
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from harness.training.pretraining import Pretraining
 from harness.training.schedules import total_updates

@@ -34,7 +34,8 @@ from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.code_digest import code_digest
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs, read_spec, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining

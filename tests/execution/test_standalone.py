@@ -20,7 +20,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support import CHECKOUT
 
 Tiny = tuple[Pretrain, Linear]
@@ -87,7 +87,7 @@ def test_measurements_during_training_are_switched_by_1_or_0(
 def test_an_untrained_encoder_needs_only_its_spec(tiny: Tiny, data: Path, tmp_path: Path) -> None:
     """Check that an untrained encoder can be evaluated from its spec alone, because the seed determines its weights."""
     untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
-    from harness.tracking.record import write_spec  # noqa: PLC0415
+    from harness.tracking.spec_file import write_spec  # noqa: PLC0415
 
     key = write_spec(Runs(tmp_path / "runs"), untrained)
     evaluation = replace(tiny[1], subject=key, epochs=1)
@@ -96,7 +96,7 @@ def test_an_untrained_encoder_needs_only_its_spec(tiny: Tiny, data: Path, tmp_pa
 
 def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the best fine-tuning can be selected and tested only after all fine-tunings have finished."""
-    from harness.tracking.record import write_spec  # noqa: PLC0415
+    from harness.tracking.spec_file import write_spec  # noqa: PLC0415
 
     member = expand("fractions", "laptop", seeds=1, cell="supervised_2").members[0]
     candidate = replace(member.candidates[0], epochs=3)

@@ -20,7 +20,8 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import first_of, on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain

@@ -14,7 +14,7 @@ from harness.interop.importing import import_encoder
 from harness.planning.site import Site
 from harness.specs.imported import Imported
 from harness.specs.run_key import run_key
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 
 @pytest.fixture

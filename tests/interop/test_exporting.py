@@ -24,7 +24,8 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.attempt import Attempt
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"

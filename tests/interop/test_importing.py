@@ -41,8 +41,9 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.garbage_collection import rubbish, unnamed
-from harness.tracking.record import Runs, read_spec, write_spec
-from harness.tracking.store import MemoryStore
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"

@@ -27,7 +27,8 @@ from harness.specs.imported import Imported
 from harness.specs.pretraining import Subject
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 MACHINE = machine_named("h100", "here")
 SCALE = Scale(MACHINE)

@@ -11,7 +11,7 @@ from harness.planning.cost_model import Scale, Speed
 from harness.planning.gpu_sharing import with_sharing
 from harness.planning.machines import machine_named
 from harness.planning.plan import make_plan
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 
 @pytest.mark.parametrize(("asked", "share"), [(None, 0.25), (0.5, 0.5), (1.0, 1.0)])

@@ -19,7 +19,7 @@ from harness.planning import live_view, progress
 from harness.planning.live_view import LiveView, render
 from harness.planning.plan import status
 from harness.planning.progress import Line, title
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from harness.training.loop import Progress
 from tests.planning.test_progress import Planning, seen
 

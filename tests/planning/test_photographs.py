@@ -8,7 +8,7 @@ from harness.config.expand import expand
 from harness.planning.cost_model import Scale, costs
 from harness.planning.machines import machine_named
 from harness.planning.plan import Plan, make_plan
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 
 def plan_of(runs: Runs, profile: str) -> Plan:

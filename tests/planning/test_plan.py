@@ -14,7 +14,8 @@ from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.planning.plan import Plan
 from harness.tracking.attempt import Attempt
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 Planning = Callable[..., Plan]
 Writing = Callable[..., Record]

@@ -14,7 +14,7 @@ from harness.execution.run_observer import RunObserver, RunProgress
 from harness.planning import progress as progress_module
 from harness.planning.plan import Plan, Status
 from harness.planning.progress import Board, Line, lines, progress, title
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from harness.training.loop import Progress
 
 Planning = Callable[..., Plan]

@@ -23,7 +23,9 @@ from harness.specs.costs import Form
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
-from harness.tracking.record import REHEARSAL, Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import REHEARSAL, Runs
+from harness.tracking.spec_file import write_spec
 
 Writing = Callable[..., Record]
 ON_A100: dict[str, Any] = {"environment": {"device": "NVIDIA A100-SXM4-80GB", "threads": 12, "world": 8}}

@@ -18,7 +18,7 @@ from harness.planning.plan import Plan, Planned
 from harness.planning.wall_time import EXCHANGE_IMAGES, Cluster, wall_hours
 from harness.specs.costs import Form
 from harness.specs.linear import Linear
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 
 pytest.importorskip("ray.tune")
 from harness.scheduling.demand import Demand

@@ -30,10 +30,12 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.results import Live, Results, ResultsFile, write_results_file
+from harness.tracking.results import Live, Results
+from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import MemoryStore, Store, Stored
+from harness.tracking.store import Store, Stored
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")

@@ -8,9 +8,11 @@ from pathlib import Path
 
 from harness.config.expand import expand
 from harness.reporting.explain import explain_cell, format_explanation
-from harness.tracking.record import Record, Runs
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.record import Record
 from harness.tracking.results import Live
-from harness.tracking.store import MemoryStore, Stored
+from harness.tracking.runs_folder import Runs
+from harness.tracking.store import Stored
 from harness.tracking.sync import sync
 
 

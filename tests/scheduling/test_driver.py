@@ -20,7 +20,7 @@ from harness.config.members import Expansion
 from harness.planning.plan import Plan, subject_of
 from harness.planning.site import Site
 from harness.tracking.lease import read_owner
-from harness.tracking.record import Runs, last_attempt
+from harness.tracking.runs_folder import Runs, last_attempt
 
 pytest.importorskip("ray.tune")
 from ray.tune.experiment import Trial

@@ -25,7 +25,8 @@ from harness.scheduling.early_stopping import searches_of
 from harness.scheduling.retries import Attempts
 from harness.scheduling.scheduler import STOPPED, Scheduler
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import STOPPED_EARLY, Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import STOPPED_EARLY, Runs
 from tests.support import CHECKOUT
 
 TRIALS = 12

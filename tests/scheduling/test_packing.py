@@ -20,7 +20,7 @@ from harness.planning.machines import machine_named
 from harness.scheduling import scheduler
 from harness.scheduling.retries import Attempts
 from harness.scheduling.scheduler import Scheduler
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.planning.test_wall_time import sweeps
 
 STEPS = 2000  # a simulated sweep that has not ended after so many steps counts as hanging

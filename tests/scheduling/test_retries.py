@@ -17,7 +17,8 @@ import pytest
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import Attempt
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 pytest.importorskip("ray.tune")
 from ray import cloudpickle

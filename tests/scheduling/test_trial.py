@@ -26,7 +26,8 @@ from harness.scheduling.versions import versions
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import BusyError, TakenOverError
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.training.loop import Stopped
 
 QUARTER = Demand(workers=1, cpus=2, gpu=0.25)

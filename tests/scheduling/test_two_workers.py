@@ -21,7 +21,8 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 pytest.importorskip("ray.tune")
 from harness.scheduling.driver import sweep

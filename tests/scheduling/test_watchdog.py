@@ -13,11 +13,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.core.file_io import process_space
+from harness.core.processes import process_space
 from harness.execution.run_observer import RunProgress
 from harness.tracking.attempt import Attempt
 from harness.tracking.lease import LEASE, Owner, _began, write_lease
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")

@@ -49,7 +49,7 @@ from harness.data.readers import imagenet
 from harness.data.storage.dataset_names import facts_of
 from harness.data.storage.splits import listed
 from harness.specs.datasets import STAND_IN
-from harness.tracking.results import ResultsFile, _digest, write_results_file
+from harness.tracking.results_file import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 
 Write = Read = Callable[[Path], object]

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.tracking.record import RecordError, Runs
-from harness.tracking.results import FORM, ResultsFile, _digest
+from harness.tracking.record import RecordError
+from harness.tracking.results_file import FORM, ResultsFile, _digest
+from harness.tracking.runs_folder import Runs
 
 KEY = "a" * 16
 HEAD = {"form": FORM, "commit": "c", "uri": "sqlite:///x"}

@@ -17,7 +17,8 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_list, prepare
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, RecordError, Runs
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import Runs
 from tests.support import CHECKOUT
 
 OUT = (

@@ -16,10 +16,13 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands.sync import sync_all
-from harness.core.errors import ConfigError, masked
+from harness.core.errors import ConfigError
+from harness.core.redaction import masked
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.record import Record, Runs
-from harness.tracking.store import MemoryStore, StoreError
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.store import StoreError
 from tests.support import copy_declarations
 from tests.support.programs.postgres import free_port
 

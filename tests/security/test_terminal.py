@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands.output import print_line, print_warning
-from harness.core.errors import one_line
-from harness.tracking.results import FORM
+from harness.core.redaction import one_line
+from harness.tracking.results_file import FORM
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
 

@@ -14,7 +14,8 @@ from harness.planning.machines import machine_named
 from harness.planning.memory_model import gpu_bytes
 from harness.specs.knn import Knn
 from harness.specs.pretraining import Pretrain
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 TABLE = """
 table: neighbours

@@ -21,7 +21,8 @@ import pytest
 import yaml
 
 from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.store import StoreError
 from harness.tracking.sync import sync
 from tests.support import CHECKOUT

@@ -26,7 +26,8 @@ from harness.tracking.attempt import (
     seems_free,
 )
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 KEY = "a" * 16
 Make = Callable[..., Record]

@@ -23,11 +23,12 @@ from typing import Any
 
 import pytest
 
-from harness.core.file_io import write_json
+from harness.core.atomic_write import write_json
 from harness.tracking import attempt as module
 from harness.tracking.attempt import Attempt, TakenOverError, begin
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 
 KEY = "a" * 16
 STEPS = 1

@@ -16,7 +16,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.file_io import process_space
+from harness.core.processes import process_space
 from harness.tracking import lease
 from harness.tracking.lease import (
     Heartbeat,

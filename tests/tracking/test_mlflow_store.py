@@ -12,10 +12,12 @@ from unittest.mock import patch
 
 import pytest
 
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.record import STOPPED_EARLY, Record, Runs
+from harness.tracking.record import Record
 from harness.tracking.results import Live
-from harness.tracking.store import MemoryStore, Stored, StoreError
+from harness.tracking.runs_folder import STOPPED_EARLY, Runs
+from harness.tracking.store import Stored, StoreError
 from harness.tracking.sync import sync
 from tests.support import CHECKOUT
 

@@ -10,7 +10,8 @@ from mlflow.tracking import MlflowClient
 
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.store import EXPERIMENT, StoreError
 from harness.tracking.sync import sync
 from tests.support.programs.mlflow_server import Server

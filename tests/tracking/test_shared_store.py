@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
 from harness.tracking.results import Live
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.sync import sync
 

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import SCHEMA, SqliteStore, store_at
 from harness.tracking.store import StoreError
 from harness.tracking.sync import sync
@@ -142,7 +143,7 @@ def test_other_addresses_are_read_through_mlflow() -> None:
 
 LOOK = """
 import sys
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import store_at
 from harness.tracking.sync import sync
 from pathlib import Path

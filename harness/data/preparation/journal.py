@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from harness.core.file_io import write_json
+from harness.core.atomic_write import write_json
 from harness.data.preparation.convert import Intake, Tally
 from harness.data.storage.beton import NOTHING, ROW, BetonWriter, Written
 from harness.data.storage.manifest import FORMAT, Numbers

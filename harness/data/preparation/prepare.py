@@ -15,8 +15,8 @@ from pathlib import Path
 
 import numpy as np
 
+from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.core.file_io import write_durably
 from harness.core.units import format_bytes
 from harness.data.preparation.catalogue import find_reader, subset_percents
 from harness.data.preparation.check_source import examine

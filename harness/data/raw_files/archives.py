@@ -21,8 +21,8 @@ from contextlib import closing
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO
 
+from harness.core.atomic_write import left_behind, passing
 from harness.core.errors import DataError
-from harness.core.file_io import left_behind, passing
 
 # These errors mean that an archive is damaged. zipfile raises RuntimeError if a file in the archive is encrypted, or
 # compressed by an unknown method. For a damaged archive, gzip raises an OSError, which may also come from the file

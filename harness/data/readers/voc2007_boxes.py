@@ -10,8 +10,8 @@ from xml.etree import ElementTree
 
 import numpy as np
 
+from harness.core.bounded_read import read_bounded
 from harness.core.errors import DataError
-from harness.core.file_io import read_bounded
 from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007, VOC_WHERE, open_voc2007
 from harness.data.raw_files.voc_synthetic import write_2007
 from harness.data.storage.source import Source

@@ -12,8 +12,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.core.file_io import write_durably
 from harness.data.storage.dataset_names import prepare_command
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import Facts

@@ -16,8 +16,8 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
+from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import DataError
-from harness.core.file_io import TooLargeError, read_bounded
 
 SPARE_BYTES = 1_000_000  # room for spaces and empty lines in a list of images
 

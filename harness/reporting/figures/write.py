@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from harness.config.yaml_document import Document
-from harness.core.file_io import write_whole
+from harness.core.atomic_write import write_whole
 from harness.core.from_dict import unknown
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.csv import render_figure_csv

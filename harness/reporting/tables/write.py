@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from harness.core.file_io import write_whole
+from harness.core.atomic_write import write_whole
 from harness.reporting.tables.csv import render_agreement_csv, render_csv
 from harness.reporting.tables.latex import render_latex
 from harness.reporting.tables.markdown import render_markdown

@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.core.file_io import process_space
+from harness.core.processes import process_space
 from harness.data.raw_files import archives
 from harness.data.raw_files.archives import located
 

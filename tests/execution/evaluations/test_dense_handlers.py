@@ -23,7 +23,9 @@ from harness.specs.detection import Detection
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import Segmentation
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)

@@ -26,7 +26,9 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import FEATURES, Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import FEATURES, Runs
+from harness.tracking.spec_file import write_spec
 from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import spec_of
 

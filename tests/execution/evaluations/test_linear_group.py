@@ -30,7 +30,9 @@ from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.attempt import begin
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from tests.support.ranks import on_two_ranks
 from tests.support.runs.task_checks import same
 

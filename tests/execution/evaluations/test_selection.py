@@ -26,7 +26,9 @@ from harness.specs.evaluation_data import FinetuneData
 from harness.specs.finetune import Finetune
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import NETWORK, Record, Runs, read_spec, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import NETWORK, Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
 from tests.support.ranks import on_two_ranks
 

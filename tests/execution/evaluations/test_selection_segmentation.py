@@ -20,7 +20,9 @@ from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import SceneData
 from harness.specs.segmentation import Segmentation
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.record import NETWORK, Record, Runs, read_spec, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import NETWORK, Runs
+from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
 
 NAME = "voc2012-stand-in"

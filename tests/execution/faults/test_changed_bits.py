@@ -18,7 +18,9 @@ from harness.execution.encoders import build_encoder
 from harness.execution.run import execute
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import save_encoder
 
 Tiny = tuple[Pretrain, Linear]

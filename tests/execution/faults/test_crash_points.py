@@ -30,7 +30,8 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from tests.support.ranks import quick_start
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 

@@ -18,7 +18,9 @@ from harness.execution.run_observer import RunObserver
 from harness.planning.site import check_writable, read_site
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import Checkpoints
 from tests.support import small_disk
 

@@ -14,7 +14,9 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking import attempt
 from harness.tracking.attempt import Attempt, BusyError, TakenOverError
-from harness.tracking.record import Record, Runs, write_spec
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 
 Tiny = tuple[Pretrain, Linear]
 

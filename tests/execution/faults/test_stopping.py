@@ -24,7 +24,8 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs, write_spec
+from harness.tracking.runs_folder import Runs
+from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks

@@ -19,7 +19,8 @@ from harness.reporting.tables.collect import SeedResult, collect_results
 from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
-from harness.tracking.store import MemoryStore, Stored
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.store import Stored
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"

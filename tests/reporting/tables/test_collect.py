@@ -10,8 +10,9 @@ from harness.config.expand import expand
 from harness.config.members import Member
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.collect import collect_results
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import Live
-from harness.tracking.store import MemoryStore, Stored
+from harness.tracking.store import Stored
 
 EIGHT = expand("8", "laptop", cell="byol")
 

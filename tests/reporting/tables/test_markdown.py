@@ -16,7 +16,7 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
-from harness.tracking.store import MemoryStore
+from harness.tracking.memory_store import MemoryStore
 from tests.support import GOLDEN_FOLDER
 
 Build = Callable[..., Table]

@@ -16,7 +16,7 @@ from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.replacements import notable_replacements
 from harness.reporting.tables.row_labels import format_row_labels
 from harness.reporting.tables.table import Table, visible_rows
-from harness.tracking.store import MemoryStore
+from harness.tracking.memory_store import MemoryStore
 
 Build = Callable[..., Table]
 

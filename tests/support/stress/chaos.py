@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout, edited
 from tests.support.stress.sweep_faults import COMMAND, Disturbed, Fault
 from tests.support.stress.sweep_outcome import check, last_step

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from mlflow.tracking import MlflowClient
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs
-from harness.tracking.store import COST, EXPERIMENT, KEY, RESULT
+from harness.tracking.mlflow_tags import COST, KEY, RESULT
+from harness.tracking.runs_folder import Runs
+from harness.tracking.store import EXPERIMENT
 
 Points = Counter[tuple[str, str, int, int, str]]  # key, metric, step, time, value
 

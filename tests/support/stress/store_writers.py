@@ -23,7 +23,8 @@ from typing import Any
 
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.record import Record, Runs
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from harness.tracking.store import Stored, StoreError
 from harness.tracking.sync import sync
 

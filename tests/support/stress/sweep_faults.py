@@ -15,8 +15,8 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.file_io import write_whole
-from harness.tracking.record import Runs
+from harness.core.atomic_write import write_whole
+from harness.tracking.runs_folder import Runs
 from tests.support import STARTUP
 from tests.support.checkout import Checkout
 from tests.support.programs.mlflow_server import Server

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Runs
+from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout
 from tests.support.stress.mlflow_points import difference
 

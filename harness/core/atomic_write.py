@@ -1,35 +1,17 @@
-"""Read files up to a size limit, and write files atomically."""
+"""Write files atomically, so that readers never see a part of a file."""
 
 from __future__ import annotations
 
 import json
 import os
-import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from harness.core.errors import ConfigError
-
-
-class TooLargeError(ValueError):
-    """Raised when a file is larger than the limit. The caller puts the file's name before the message."""
-
-    def __init__(self, limit: int) -> None:
-        super().__init__(f"is larger than {limit / 1e6:g} MB, the limit for such files")
-
-
-def read_bounded(path: Path, limit: int) -> bytes:
-    """Return the content of a file; raise TooLargeError if it has more than `limit` bytes."""
-    with path.open("rb") as file:
-        content = file.read(limit + 1)
-    if len(content) > limit:
-        raise TooLargeError(limit)
-    return content
-
+from harness.core.processes import process_exists, process_space
 
 DAY_SECONDS = 86_400.0
 
@@ -92,31 +74,6 @@ def link_once(file: Path, name: Path) -> bool:
         # if the answer of an NFS server is lost, the request is repeated, and fails because the name exists already
         return name.samefile(file)
     sync_folder(name.parent)
-    return True
-
-
-@cache
-def process_space() -> str:
-    """Return an identifier that is the same for two processes only if each can see the other's process ID.
-
-    The identifier consists of the machine's boot ID and the number of the PID namespace. Without /proc, the identifier
-    is only the host name, although several containers may have the same host name.
-    """
-    try:
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-        return f"{boot}-{os.stat('/proc/self/ns/pid').st_ino}"
-    except OSError:
-        return socket.gethostname()
-
-
-def process_exists(pid: int) -> bool:
-    """Return whether a process runs on this machine, even if /proc hides it because it belongs to another user."""
-    try:
-        # PermissionError means that the process exists, but belongs to another user
-        with suppress(PermissionError):
-            os.kill(pid, 0)  # signal 0 only checks whether the process exists
-    except ProcessLookupError:
-        return False
     return True
 
 

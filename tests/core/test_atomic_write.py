@@ -14,7 +14,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.file_io import DAY_SECONDS, left_behind, process_space, write_durably, write_json, write_whole
+from harness.core.atomic_write import DAY_SECONDS, left_behind, write_durably, write_json, write_whole
+from harness.core.processes import process_space
 
 
 def _names(folder: Path) -> list[str]:
@@ -68,7 +69,7 @@ def test_readers_see_only_complete_files(tmp_path: Path) -> None:
 STOPS = """
 import sys
 from pathlib import Path
-from harness.core.file_io import write_durably
+from harness.core.atomic_write import write_durably
 
 def half(file):
     file.write(b"ha")

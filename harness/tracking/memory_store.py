@@ -1,0 +1,59 @@
+"""Keep runs in memory, for reports that must not or cannot write to MLflow."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from harness.tracking.metric_log import Point
+from harness.tracking.record import Record
+from harness.tracking.store import Stored
+
+
+class MemoryStore:
+    """Runs that are stored only in memory. Tests can set `uri` to the address of a server."""
+
+    def __init__(self, uri: str = "memory") -> None:
+        self.uri = uri
+        self.runs: dict[str, Stored] = {}
+        # all values of metrics, by run key, and then by time, number of the update and name of the metric
+        self.points: dict[str, dict[tuple[int, int, str], float]] = {}
+        self._attempt: dict[str, tuple[float, int]] = {}
+
+    def experiment(self) -> str:
+        return "1"
+
+    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, Stored]:
+        return {key: self.runs[key] for key in keys if key in self.runs}
+
+    def put(
+        self, record: Record, points: Iterable[Point], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+    ) -> Stored:
+        if self._attempt.setdefault(record.key, (record.started_unix_s, forgotten)) != (
+            record.started_unix_s,
+            forgotten,
+        ):
+            self.forget(record)
+            self._attempt[record.key] = (record.started_unix_s, forgotten)
+        known = self.points.setdefault(record.key, {})
+        for point in points:
+            known.update({(point.time_unix_ms, point.step, name): value for name, value in point.metrics.items()})
+        before = self.runs.get(record.key) or Stored(record.key, f"memory-{record.key}", record.state, stamp)
+        stored = replace(
+            before,
+            state=record.state,
+            stamp=stamp,
+            results=dict(record.results),
+            flags=dict(record.flags),
+            labels={**before.labels, **labels},
+            intact=True,
+        )
+        self.runs[record.key] = stored
+        return stored
+
+    def label(self, stored: Stored, labels: Mapping[str, str]) -> None:
+        self.runs[stored.key] = replace(stored, labels={**stored.labels, **labels})
+
+    def forget(self, record: Record) -> None:
+        for known in (self.runs, self.points, self._attempt):
+            known.pop(record.key, None)

@@ -1,0 +1,222 @@
+"""Export the results of runs to one file, and read them from it.
+
+Tables made from an exported file are identical to tables made from MLflow. docs/results-file.md describes the format.
+The file is written atomically, and is always identical for the same runs. If its name ends in .gz, it is compressed.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import json
+import math
+import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from harness.config.yaml_document import shown
+from harness.core.atomic_write import write_durably
+from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError, structure
+from harness.core.redaction import masked
+from harness.tracking.metric_log import Point
+from harness.tracking.record import Record
+from harness.tracking.results import Results
+from harness.tracking.sqlite_store import PREFIX
+from harness.tracking.store import Stored
+
+FORM = 1  # version of the file format; increase it when older code would misunderstand the file
+_HEAD = ("form", "commit", "uri", "runs")
+_ZIPPED = b"\x1f\x8b"
+_NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSON does not have
+
+
+class ResultsFile:
+    """The results in an exported file. The data of each run is parsed when it is first requested.
+
+    Because anybody may have made the file, commands read it through `run_limited`, which limits the memory.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        raw = _parsed(path)
+        self.commit: str = raw["commit"]
+        self._uri: str = raw["uri"]
+        self._runs: dict[str, dict[str, Any]] = raw["runs"]
+
+    @property
+    def uri(self) -> str:
+        return self._uri
+
+    def keys(self) -> list[str]:
+        return list(self._runs)
+
+    def find(self, keys: Iterable[str]) -> dict[str, Stored]:
+        requested = {key: self._part(key, "stored") for key in keys}
+        return {key: self._as(Stored, key, "stored", told) for key, told in requested.items() if told is not None}
+
+    def record(self, key: str) -> Record | None:
+        told = self._part(key, "record")
+        return None if told is None else self._as(Record, key, "record", told)
+
+    def curve(self, key: str) -> list[Point]:
+        told = self._part(key, "curve")
+        try:
+            return [] if told is None else list(_points(told))
+        except (LookupError, TypeError, ValueError, AttributeError):
+            raise ConfigError(
+                f"{shown(self._path)}: runs.{key}.curve: is not a curve; export the results again"
+            ) from None
+
+    def folder(self, _key: str) -> Path | None:
+        return None
+
+    def _part(self, key: str, part: str) -> Any:
+        return self._runs.get(key, {}).get(part)
+
+    def _as(self, cls: type[Any], key: str, part: str, told: object) -> Any:
+        try:
+            return structure(cls, told)
+        except StructureError as error:
+            raise ConfigError(f"{shown(self._path)}: runs.{key}.{part}.{error}; export the results again") from None
+
+
+def write_results_file(path: Path, results: Results, keys: Iterable[str], commit: str) -> int:
+    """Write everything that `results` contains about the runs in `keys` to a file.
+
+    Return how many runs were written.
+    """
+    requested = sorted(set(keys))
+    found = results.find(requested)
+    runs = {key: run for key in requested if (run := _run(key, found.get(key), results))}
+    head = {"form": FORM, "commit": commit, "uri": _elsewhere(results.uri)}
+
+    def write(file: BinaryIO) -> None:
+        zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)
+        with zipped as out:
+            out.write(_json(head)[:-1].encode() + b', "runs": {')
+            for number, (key, run) in enumerate(runs.items()):
+                run["digest"] = _digest(run)
+                out.write(f"{',' if number else ''}\n{_json(key)}: {_json(run)}".encode())
+            out.write(b"\n}}\n")
+
+    write_durably(path, write)
+    return len(runs)
+
+
+def _elsewhere(uri: str) -> str:
+    """Return the address of an MLflow server or database without private parts, for an exported file.
+
+    For a database file, return only the file's name, because the path may contain the name of the user.
+    """
+    return f"{PREFIX}{Path(uri).name}" if uri.startswith(PREFIX) else masked(uri)
+
+
+def _run(key: str, stored: Stored | None, results: Results) -> dict[str, Any]:
+    """Return everything that is known about a run, except for tags, which only users of MLflow's web interface need."""
+    record, points = results.record(key), results.curve(key)
+    told: dict[str, Any] = {}
+    if stored is not None:
+        told["stored"] = {**asdict(stored), "labels": {}, "stamp": ""}
+        del told["stored"]["intact"]  # `intact` is redundant, because the file contains a hash of the run's data
+    if record is not None:
+        told["record"] = asdict(record)
+    if points:
+        told["curve"] = _columns(points)
+    return {part: _finite(value) for part, value in told.items()}
+
+
+def _columns(points: list[Point]) -> dict[str, Any]:
+    """Convert the metrics of a run to one list for each metric, so that names are not repeated; null means missing."""
+    names = sorted({name for point in points for name in point.metrics})
+    return {
+        "time_unix_ms": [point.time_unix_ms for point in points],
+        "step": [point.step for point in points],
+        "metrics": {name: [point.metrics.get(name) for point in points] for name in names},
+    }
+
+
+def _points(columns: dict[str, Any]) -> Iterator[Point]:
+    metrics = columns["metrics"]
+    for row, (time_unix_ms, step) in enumerate(zip(columns["time_unix_ms"], columns["step"], strict=True)):
+        told = {name: values[row] for name, values in metrics.items() if values[row] is not None}
+        if not all(isinstance(number, int | float) for number in (time_unix_ms, step, *told.values())):
+            raise TypeError("a curve has a value that is not a number")
+        yield Point(time_unix_ms, step, told)
+
+
+def _finite(value: Any) -> Any:
+    """Return a copy of `value` in which NaN and infinite numbers are written as in {"not_finite": "nan"}."""
+    if isinstance(value, float) and not math.isfinite(value):
+        return {_NOT_FINITE: repr(value)}
+    if isinstance(value, dict):
+        return {str(name): _finite(item) for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_finite(item) for item in value]
+    return value
+
+
+def _number(told: dict[str, Any]) -> Any:
+    return float(told[_NOT_FINITE]) if told.keys() == {_NOT_FINITE} else told
+
+
+def _json(value: Any) -> str:
+    return json.dumps(value, sort_keys=True, allow_nan=False)
+
+
+def _digest(run: dict[str, Any]) -> str:
+    """Return a hash of everything that the file contains about a run, by which damaged data is recognised."""
+    return hashlib.sha256(_json(_finite({part: run[part] for part in run if part != "digest"})).encode()).hexdigest()[
+        :16
+    ]
+
+
+def _parsed(path: Path) -> dict[str, Any]:
+    """Read a results file, and check its format and the hash of every run; raise ConfigError if anything is wrong."""
+    where = shown(path)
+    raw = _load(_content(path), where)
+    if not isinstance(raw, dict) or "form" not in raw:
+        raise ConfigError(f"{where} is not a results file; `harness export-results` writes one")
+    if raw["form"] != FORM:
+        raise ConfigError(
+            f"{where} has format {raw['form']}, but this harness reads format {FORM}; use the version that wrote it"
+        )
+    for name in _HEAD:
+        if not isinstance(raw.get(name), dict if name == "runs" else int if name == "form" else str):
+            raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")
+    for key, run in raw["runs"].items():
+        if not _whole(run):
+            raise ConfigError(f"{where}: runs.{key}: is damaged, its digest differs; export the results again")
+    return raw
+
+
+def _whole(run: object) -> bool:
+    """Return whether the data of a run matches the hash that is stored with it."""
+    try:
+        return isinstance(run, dict) and run.get("digest") == _digest(run)
+    except RecursionError:  # valid data is never nested this deeply
+        return False
+
+
+def _load(content: bytes, where: str) -> Any:
+    try:
+        return json.loads(content, object_hook=_number)
+    except json.JSONDecodeError as error:
+        raise ConfigError(f"{where}:{error.lineno}: not valid JSON: {error.msg}; export the results again") from None
+    except RecursionError:
+        raise ConfigError(f"{where}: nests too deeply; export the results again") from None
+    except (TypeError, ValueError) as error:
+        raise ConfigError(f"{where}: is damaged ({error}); export the results again") from None
+
+
+def _content(path: Path) -> bytes:
+    try:
+        content = path.read_bytes()
+        return gzip.decompress(content) if content.startswith(_ZIPPED) else content
+    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+        raise ConfigError(f"{shown(path)}: is damaged ({error}); export the results again") from None
+    except OSError as error:
+        raise ConfigError(f"{shown(path)} cannot be read ({error.strerror})") from None

@@ -1,0 +1,130 @@
+"""Find, read and write the records in the folder of all runs.
+
+The folder runs/<key> contains the spec of a run (spec.json) and one folder for each attempt at the run (attempt-1,
+attempt-2, ...). In the folder of an attempt, started.json is the record with which the attempt began, and record.json
+is the record with which it ended. The last attempt determines the state and the results of the run. A run without
+attempts, such as an imported encoder, has all its files directly in runs/<key>.
+
+Records are written atomically, and are on disk when the writing function returns.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import asdict
+from pathlib import Path
+
+from harness.core.atomic_write import write_json
+from harness.core.from_dict import structure
+from harness.tracking.record import Record, RecordError, forbidden
+
+_KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
+# The following constants are names of files and folders.
+# the file in an attempt's folder that contains the record with which the attempt began
+STARTED = "started.json"
+# the file in an attempt's folder that contains the record with which the attempt ended
+RECORD = "record.json"
+# an empty file in an attempt's folder which says that a search does not continue the run
+STOPPED_EARLY = "stopped_early"
+# the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
+NETWORK = "network.safetensors"
+# the folder in HARNESS_HOME for the results of checking that compilation does not change training updates
+UPDATE_CHECKS = "update_checks"
+# the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs
+REHEARSAL = "rehearsal"
+# the folder in an encoder's run folder for the features that the encoder has computed for evaluations
+FEATURES = "features"
+
+
+class Runs:
+    """The folder of all runs, which must be on storage that all nodes share.
+
+    Each run has a folder named after its key.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.path = folder
+
+    def base(self, key: str) -> Path:
+        """Return the folder of a run, which contains its spec and its attempts.
+
+        Raises RecordError if the key is not valid and might lead to another folder.
+        """
+        if not _KEY.fullmatch(key):
+            raise RecordError(f"'{key[:40]}' is not a run key; use letters and digits, such as 0f3ad01f0f63a985")
+        return self.path / key
+
+    def folder(self, key: str) -> Path:
+        """Return the folder of the last attempt at a run, which contains the run's results."""
+        return last_attempt(self.base(key))
+
+    def record_file(self, key: str) -> Path:
+        """Return the path of the last record of a run; this file need not exist."""
+        folder = self.folder(key)
+        return folder / (RECORD if folder == self.base(key) or os.path.exists(folder / RECORD) else STARTED)
+
+    def read(self, key: str) -> Record | None:
+        """Return the record of a run, or None if the run was never started."""
+        path = self.record_file(key)
+        try:
+            raw = path.read_bytes()
+        except FileNotFoundError:
+            return None
+        except PermissionError:
+            raise RecordError(forbidden(path)) from None
+        try:
+            record = structure(Record, json.loads(raw))
+        except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
+            raise RecordError(f"{path} is not a valid record ({error}); delete its folder to run it again") from None
+        if record.key != key:
+            raise RecordError(f"{path} is the record of {record.key}; delete its folder to run {key} again")
+        return record
+
+    def began(self, keys: Iterable[str], warn: Callable[[str], None] = lambda _: None) -> dict[str, float]:
+        """Return when each run has started, in Unix seconds; runs that have not started are left out.
+
+        `warn` is called with a message for each invalid record. Reports need the start times of thousands of runs, for
+        which `read` would take seconds.
+        """
+        found = {}
+        for key in keys:
+            path = self.record_file(key)
+            try:
+                found[key] = float(json.loads(path.read_bytes())["started_unix_s"])
+            except FileNotFoundError:
+                continue
+            except PermissionError:
+                warn(forbidden(path))
+            except OSError as error:  # shared storage fails now and then
+                warn(f"{path} cannot be read at the moment ({error.strerror}); its run is left out")
+            except (LookupError, RecursionError, TypeError, ValueError):
+                warn(f"{path} is not a valid record; delete its folder to run it again")
+        return found
+
+    def write(self, record: Record) -> None:
+        """Write the record of a run on which no process works: an imported encoder, or a discarded run."""
+        write_json(self.folder(record.key) / RECORD, asdict(record))
+
+    def keys(self) -> list[str]:
+        """Return the keys of all runs that were started, except those that this user may not read."""
+        if not self.path.is_dir():
+            return []
+        names = (path.name for path in self.path.iterdir() if _KEY.fullmatch(path.name))
+        return sorted(name for name in names if os.path.exists(self.record_file(name)))
+
+
+def last_attempt(base: Path) -> Path:
+    """Return the folder of the last attempt at a run, or the folder of the run itself if it contains no attempt."""
+    try:
+        return max((path for path in base.iterdir() if attempt_number(path)), key=attempt_number, default=base)
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return base  # the caller gets the same error when it opens a file in this folder
+
+
+def attempt_number(folder: Path) -> int:
+    """Return the number in the name of an attempt's folder; 0 for any other folder."""
+    name, _, number = folder.name.partition("-")
+    return int(number) if name == "attempt" and number.isdecimal() else 0

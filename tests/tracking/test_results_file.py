@@ -1,0 +1,203 @@
+"""Test how results are exported to a file, and how reports read them from it."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import math
+import re
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from harness.core.errors import ConfigError
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.record import Record
+from harness.tracking.results import Live
+from harness.tracking.results_file import FORM, ResultsFile, write_results_file
+from harness.tracking.runs_folder import Runs
+from harness.tracking.store import Stored
+
+Make = Callable[..., Record]
+A, B, C = "a" * 16, "b" * 16, "c" * 16
+
+
+@pytest.fixture
+def live(runs: Runs, record: Make) -> Live:
+    """Return the results of two runs, with values that JSON cannot represent."""
+    store = MemoryStore("sqlite:///mlflow.db")
+    odd = {"up": math.inf, "down": -math.inf, "x": 0.1 + 0.2}
+    one = record(A, results=odd, selection={"scores": [math.inf, 1]}, notes=("passed over",))
+    for each in (one, record(B, results={"x": 2.0})):
+        runs.write(each)
+        store.put(each, [], "1", {"table.5b": "byol"})
+    spool = MetricLog(runs.folder(A) / "spool.jsonl")
+    spool.append(1, {"loss": 4.0})
+    spool.append(2, {"loss": math.inf, "spread": 0.1})
+    return Live(store, runs)
+
+
+@pytest.mark.parametrize("name", ["results.json", "results.json.gz"])
+def test_exported_results_are_read_back_exactly(live: Live, tmp_path: Path, name: str) -> None:
+    """Check that every number, record and curve is read back exactly from an exported file."""
+    path = tmp_path / name
+    assert write_results_file(path, live, [B, A, C, A], "c0ffee") == 2
+    read = ResultsFile(path)
+    assert (read.uri, read.commit, read.keys()) == ("sqlite:///mlflow.db", "c0ffee", [A, B])
+    for key in (A, B, C):
+        assert read.record(key) == live.record(key)
+        assert read.curve(key) == live.curve(key)
+    assert read.record(A) is not None
+    assert len(read.curve(A)) == 2
+    theirs, ours = live.find([A, B, C]), read.find([A, B, C])
+    assert ours.keys() == theirs.keys() == {A, B}
+    for key, one in ours.items():
+        other = theirs[key]
+        assert (one.run_id, one.state, one.results, one.flags) == (
+            other.run_id,
+            other.state,
+            other.results,
+            other.flags,
+        )
+    assert read.folder(A) is None
+
+
+def test_equal_runs_give_identical_files(live: Live, tmp_path: Path) -> None:
+    """Check that exporting the same runs in another order gives an identical file."""
+    for suffix in ("json", "json.gz"):
+        one, other = tmp_path / f"one.{suffix}", tmp_path / f"other.{suffix}"
+        write_results_file(one, live, [A, B], "c0ffee")
+        write_results_file(other, live, [B, A], "c0ffee")
+        assert one.read_bytes() == other.read_bytes()
+    assert gzip.decompress((tmp_path / "one.json.gz").read_bytes()) == (tmp_path / "one.json").read_bytes()
+
+
+def test_the_file_is_strict_json(live: Live, tmp_path: Path) -> None:
+    """Check that a results file is strict JSON in the format described in docs/results-file.md."""
+    write_results_file(tmp_path / "results.json", live, [A], "c0ffee")
+
+    def no_json(name: str) -> float:
+        raise AssertionError(f"{name} is no JSON")
+
+    raw = json.loads((tmp_path / "results.json").read_bytes(), parse_constant=no_json)
+    assert raw["form"] == FORM
+    run = raw["runs"][A]
+    assert run.keys() == {"stored", "record", "curve", "digest"}
+    assert run["stored"]["results"]["up"] == {"not_finite": "inf"}
+    assert run["stored"]["labels"] == {}, "tags contain names of people and machines, and must not be exported"
+    assert run["curve"]["metrics"] == {"loss": [4.0, {"not_finite": "inf"}], "spread": [None, 0.1]}
+
+
+def test_a_failed_export_keeps_the_old_file(live: Live, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the old results file is kept if an export fails."""
+    path = tmp_path / "results.json"
+    write_results_file(path, live, [A], "c0ffee")
+    before = path.read_bytes()
+
+    def full(_: object) -> str:
+        raise OSError("disk full")
+
+    monkeypatch.setattr("harness.tracking.results_file._digest", full)
+    with pytest.raises(OSError, match="disk full"):
+        write_results_file(path, live, [A, B], "c0ffee")
+    assert path.read_bytes() == before
+    assert [one.name for one in tmp_path.iterdir() if one.name != "runs"] == ["results.json"]
+
+
+def _changed(content: bytes, old: str, new: str) -> bytes:
+    assert old.encode() in content
+    return content.replace(old.encode(), new.encode(), 1)
+
+
+@pytest.mark.parametrize(
+    ("damage", "told"),
+    [
+        (
+            lambda content: content[: len(content) // 2],
+            r"results.json:\d+: not valid JSON: .*; export the results again",
+        ),
+        (lambda content: b"\xff" + content, "results.json: is damaged"),
+        (lambda _: b"[]", "results.json is not a results file; `harness export-results` writes one"),
+        (lambda _: b"{}", "is not a results file"),
+        (
+            lambda content: _changed(content, '"form": 1', '"form": 99'),
+            r"has format 99, but this harness reads format 1; use",
+        ),
+        (lambda content: _changed(content, '"uri"', '"url"'), "results.json: uri: is missing or damaged"),
+        (lambda content: _changed(content, '"x": 2.0', '"x": 3.0'), f"runs.{B}: is damaged, its digest differs"),
+        (lambda content: _changed(content, "passed", "pasted"), f"runs.{A}: is damaged, its digest differs"),
+    ],
+)
+def test_damaged_files_are_refused(live: Live, tmp_path: Path, damage: Callable[[bytes], bytes], told: str) -> None:
+    """Check that a damaged results file is refused with the location of the damage."""
+    path = tmp_path / "results.json"
+    write_results_file(path, live, [A, B], "c0ffee")
+    path.write_bytes(damage(path.read_bytes()))
+    with pytest.raises(ConfigError, match=told):
+        ResultsFile(path)
+
+
+def test_truncated_and_missing_files_are_refused(live: Live, tmp_path: Path) -> None:
+    """Check that truncated and missing results files are refused."""
+    path = tmp_path / "results.json.gz"
+    write_results_file(path, live, [A, B], "c0ffee")
+    whole = path.read_bytes()
+    for torn in (whole[:-10], whole[: len(whole) // 2], whole[:40] + b"\0\0\0\0" + whole[44:]):
+        path.write_bytes(torn)
+        with pytest.raises(ConfigError, match=r"results.json.gz: is damaged \(.*\); export the results again"):
+            ResultsFile(path)
+    path.unlink()
+    with pytest.raises(ConfigError, match=r"results.json.gz cannot be read \(No such file or directory\)"):
+        ResultsFile(path)
+
+
+def test_a_value_of_the_wrong_type_is_named(live: Live, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the error for a value of the wrong type says where in the results file the value is."""
+    path = tmp_path / "results.json"
+    write_results_file(path, live, [A], "c0ffee")
+    raw = json.loads(path.read_text())
+    raw["runs"][A]["stored"]["results"]["x"] = "much"
+    path.write_text(json.dumps(raw))
+    monkeypatch.setattr("harness.tracking.results_file._digest", lambda run: run["digest"])
+    with pytest.raises(ConfigError, match=re.escape(f"results.json: runs.{A}.stored.results.x: must be a number")):
+        ResultsFile(path).find([A])
+
+
+class Curve(Live):
+    """The results of a single run, with the given metric values."""
+
+    def __init__(self, points: list[Point]) -> None:
+        super().__init__(MemoryStore(), Runs(Path("nowhere")))
+        self._points = points
+        self._seen = {A: Stored(A, "run", "done", "")}
+
+    def curve(self, _key: str) -> list[Point]:
+        return self._points
+
+
+@settings(max_examples=40, deadline=None)
+@given(
+    st.lists(
+        st.builds(
+            Point,
+            st.integers(0, 2**41),
+            st.integers(0, 1000),
+            st.dictionaries(st.text(max_size=5), st.floats(), max_size=3),
+        ),
+        max_size=8,
+    )
+)
+def test_any_curve_is_read_back(points: list[Point]) -> None:
+    """Check that results files keep any learning curve: odd names, NaN, empty points, several points at one step."""
+    with tempfile.TemporaryDirectory() as folder:
+        write_results_file(Path(folder) / "results.json", Curve(points), [A], "")
+        assert repr(_sorted(ResultsFile(Path(folder) / "results.json").curve(A))) == repr(_sorted(points))
+
+
+def _sorted(points: list[Point]) -> list[Point]:
+    return [Point(point.time_unix_ms, point.step, dict(sorted(point.metrics.items()))) for point in points]
