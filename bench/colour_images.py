@@ -16,8 +16,8 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.raw_files.synthetic import png, put
-from harness.data.readers.digits import digits
+from harness.data.raw_files.synthetic import encode_png, write_file
+from harness.data.readers.digits import read_digits
 
 SIDE = 24
 # The blur has no effect on views of less than 20 px. With 5/8 of the images in each update, a pretraining has the same
@@ -70,14 +70,16 @@ def main() -> None:
     parser.add_argument("name", choices=("patterns", "painted-digits"))
     parser.add_argument("folder", type=Path)
     chosen = parser.parse_args()
-    source = digits()
+    source = read_digits()
     for split, numbers in source.splits.items():
         for number in numbers:
             draw, label = np.random.default_rng(number), int(source.labels[number])
             digit = np.asarray(source.image(number))[..., 0] / 255
             cover = pattern(label, draw) if chosen.name == "patterns" else digit
-            put(chosen.folder / chosen.name / split / str(label) / f"{number}.png", png(painted(cover, draw)))
-    put(chosen.folder / f"{chosen.name}.yaml", PROFILE.replace("NAME", chosen.name))
+            write_file(
+                chosen.folder / chosen.name / split / str(label) / f"{number}.png", encode_png(painted(cover, draw))
+            )
+    write_file(chosen.folder / f"{chosen.name}.yaml", PROFILE.replace("NAME", chosen.name))
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ import torch
 from torch import Tensor
 
 from harness.config.expand import expand
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
@@ -86,7 +86,7 @@ def main() -> int:
     torch.set_num_threads(1)
     five = spec_of(arguments.epochs)
     with tempfile.TemporaryDirectory(prefix="bench-linear-") as folder:
-        prepare("digits", Path(folder), lambda _: None)
+        prepare_dataset("digits", Path(folder), lambda _: None)
         rates = five_rates(five, Path(folder), arguments.turns)
         protocols = two_protocols(five, Path(folder), arguments.turns)
     return int(arguments.strict and not (rates and protocols))

@@ -19,11 +19,11 @@ import numpy as np
 from peers import TABLE_6
 from PIL import Image
 
-from harness.data.augmentation.augment import views
-from harness.data.augmentation.random_params import Draws, draw
+from harness.data.augmentation.augment import make_views
+from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.loader import Loader
-from harness.data.loading.sampler import shuffle
-from harness.data.storage.beton import Sample, write
+from harness.data.loading.sampler import epoch_permutation
+from harness.data.storage.beton import Sample, write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 BATCH, SIZE = 64, 32
@@ -51,7 +51,7 @@ def generate(beton: Path, images: int) -> None:
             file, height, width = files[index % len(files)]
             yield Sample(image=file, target=b"", label=index % 10, index=index, height=height, width=width)
 
-    write(beton, "jpeg", samples(), images)
+    write_beton(beton, "jpeg", samples(), images)
 
 
 def read(beton: Path, images: int, epochs: int, threads: int) -> list[int]:
@@ -61,7 +61,7 @@ def read(beton: Path, images: int, epochs: int, threads: int) -> list[int]:
         iterate(loader, np.arange(BATCH), epochs, threads)  # compiles the functions before memory is measured
         for epoch in range(epochs):
             forget_peak()
-            iterate(loader, shuffle(images, 0, epoch), epoch, threads)
+            iterate(loader, epoch_permutation(images, 0, epoch), epoch, threads)
             peaks.append(peak())
     return peaks
 
@@ -69,16 +69,16 @@ def read(beton: Path, images: int, epochs: int, threads: int) -> list[int]:
 def iterate(loader: Loader, order: np.ndarray, epoch: int, threads: int) -> None:
     """Prepare both views of every image once."""
 
-    def drawer(_offset: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[Draws, ...]:
+    def drawer(_offset: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams, ...]:
         which = np.full(len(index), epoch)
         return tuple(
-            draw(view, seed=0, epoch=which, index=index, view_number=number, height=height, width=width)
+            draw_view_params(view, seed=0, epoch=which, index=index, view_number=number, height=height, width=width)
             for number, view in enumerate(TABLE_6)
         )
 
     for batch in loader.batches(order, drawer):
-        for crops, draws in zip(batch.crops, batch.draws, strict=True):
-            views(crops, draws, IMAGENET_MEAN, IMAGENET_STD, threads)
+        for crops, draws in zip(batch.crops, batch.view_params, strict=True):
+            make_views(crops, draws, IMAGENET_MEAN, IMAGENET_STD, threads)
 
 
 def peak() -> int:

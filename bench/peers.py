@@ -35,11 +35,11 @@ from torchvision import transforms as v1
 from torchvision.io import ImageReadMode, decode_jpeg
 from torchvision.transforms import InterpolationMode, v2
 
-from harness.data.augmentation.augment import views
-from harness.data.augmentation.random_params import ASPECT, Draws, draw
+from harness.data.augmentation.augment import make_views
+from harness.data.augmentation.random_params import ASPECT_RATIO_RANGE, ViewParams, draw_view_params
 from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample as StoredSample
-from harness.data.storage.beton import write
+from harness.data.storage.beton import write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.views import View
 
@@ -78,22 +78,24 @@ class Ours:
             for number, (file, (width, height)) in enumerate(zip(files, sizes, strict=True))
         )
         beton = folder / "ours.beton"
-        write(beton, "jpeg", samples, len(files))
+        write_beton(beton, "jpeg", samples, len(files))
         self._loader = Loader(beton, BATCH, SIZE, threads=cores)
 
     def batches(self, order: NDArray[np.int64]) -> Iterator[Views]:
         """Yield the cropped views of all images, with colour operations applied if `complete` is set."""
         for batch in self._loader.batches(order, self._draws):
             if self._complete:
-                pairs = zip(batch.crops, batch.draws, strict=True)
-                yield tuple(views(crops, drawn, IMAGENET_MEAN, IMAGENET_STD, self._cores) for crops, drawn in pairs)
+                pairs = zip(batch.crops, batch.view_params, strict=True)
+                yield tuple(
+                    make_views(crops, drawn, IMAGENET_MEAN, IMAGENET_STD, self._cores) for crops, drawn in pairs
+                )
             else:
                 yield batch.crops
 
-    def _draws(self, offset: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[Draws, ...]:
+    def _draws(self, offset: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams, ...]:
         epoch = np.asarray(offset) // self._images
         return tuple(
-            draw(view, seed=0, epoch=epoch, index=index, view_number=number, height=height, width=width)
+            draw_view_params(view, seed=0, epoch=epoch, index=index, view_number=number, height=height, width=width)
             for number, view in enumerate(TABLE_6)
         )
 
@@ -191,7 +193,7 @@ def tensor(file: Tensor) -> Tensor:
 def crop_and_flip(library: Any, view: View, **options: Any) -> list[Any]:
     """Return the transforms that crop and flip, from version 1 or 2 of torchvision's transforms."""
     crop = library.RandomResizedCrop(
-        SIZE, scale=view.crop_area, ratio=ASPECT, interpolation=InterpolationMode.BICUBIC, **options
+        SIZE, scale=view.crop_area, ratio=ASPECT_RATIO_RANGE, interpolation=InterpolationMode.BICUBIC, **options
     )
     return [crop, library.RandomHorizontalFlip(view.flip)]
 
@@ -258,7 +260,7 @@ class Ffcv:
         pipelines = {
             f"view{number}": PipelineSpec(
                 "image",
-                RandomResizedCropRGBImageDecoder((SIZE, SIZE), view.crop_area, ASPECT),
+                RandomResizedCropRGBImageDecoder((SIZE, SIZE), view.crop_area, ASPECT_RATIO_RANGE),
                 [RandomHorizontalFlip(view.flip), ToTensor()],
             )
             for number, view in enumerate(TABLE_6)

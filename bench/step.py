@@ -38,7 +38,7 @@ from bench.step_feed import COLOURS, with_feed
 from bench.step_peers import OTHERS, TAU, Step
 from harness.core.devices import compiles_kernels, device_name
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import draw
+from harness.data.augmentation.random_params import draw_view_params
 from harness.models import norm
 from harness.models.pass_cost import multiply_adds
 from harness.specs.base import Precision
@@ -114,14 +114,17 @@ def augmentation(spec: Pretrain, device: torch.device) -> dict[str, Step]:
     batch, size = spec.schedule.update_batch, spec.data.image_size
     index, sides = torch.arange(batch).numpy(), {"height": size, "width": size}
     blurred = replace(VIEW, blur=1.0)  # every image is blurred, as in the paper's first view
-    drawn = [draw(blurred, seed=0, epoch=0 * index, index=index, view_number=number, **sides) for number in (0, 1)]
+    drawn = [
+        draw_view_params(blurred, seed=0, epoch=0 * index, index=index, view_number=number, **sides)
+        for number in (0, 1)
+    ]
     crops = torch.randint(256, (batch, 2, size, size, 3), dtype=torch.uint8)
     held = crops if device.type == "cpu" else crops.pin_memory()
     there = crops.to(device)
 
     def augmented() -> None:
         for view, draws in zip(there.unbind(1), drawn, strict=True):
-            augment.views(view, draws, *COLOURS, torch.get_num_threads())
+            augment.make_views(view, draws, *COLOURS, torch.get_num_threads())
 
     return {"copy": lambda: held.to(device, non_blocking=True), "augmentation": augmented}
 

@@ -16,9 +16,9 @@ from PIL import Image
 
 from harness.core.parallel_map import cores
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import Draws, draw
+from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.loader import Loader
-from harness.data.storage.beton import Sample, write
+from harness.data.storage.beton import Sample, write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import Pretrain
 from harness.training.batches import LookAhead
@@ -43,7 +43,7 @@ def photographs(folder: Path, batch: int) -> Path:
             coarse.resize((500, 375), Image.Resampling.BICUBIC).save(out, "JPEG", quality=92)
             yield Sample(image=out.getvalue(), target=b"", label=0, index=index, height=375, width=500)
 
-    write(beton, "jpeg", samples(), 2 * batch)
+    write_beton(beton, "jpeg", samples(), 2 * batch)
     return beton
 
 
@@ -56,9 +56,12 @@ def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str,
         compile_networks(state)
     order, view = np.arange((FIRST + UPDATES) * batch) % (2 * batch), replace(VIEW, blur=1.0)
 
-    def drawn(_part: range, index: Any, height: Any, width: Any) -> tuple[Draws, ...]:
+    def drawn(_part: range, index: Any, height: Any, width: Any) -> tuple[ViewParams, ...]:
         sides = {"height": height, "width": width}
-        return tuple(draw(view, seed=0, epoch=0 * index, index=index, view_number=number, **sides) for number in (0, 1))
+        return tuple(
+            draw_view_params(view, seed=0, epoch=0 * index, index=index, view_number=number, **sides)
+            for number in (0, 1)
+        )
 
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -66,7 +69,10 @@ def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str,
     ):
         batches = LookAhead(
             (
-                tuple(augment.views(*each, *COLOURS, cores()) for each in zip(one.crops, one.draws, strict=True))
+                tuple(
+                    augment.make_views(*each, *COLOURS, cores())
+                    for each in zip(one.crops, one.view_params, strict=True)
+                )
                 for one in loader.batches(order, drawn)
             ),
             device,

@@ -18,10 +18,10 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from bench.peers import BATCH, Ours, measure
-from harness.data.raw_files.images import LIMITED, encode
+from harness.data.raw_files.images import LONGEST_SIDE_PREFIX, encode_image
 from harness.specs.datasets import LONGEST_SIDES
 
-STORES = ("original", *(f"{LIMITED}{side}" for side in reversed(LONGEST_SIDES)))
+STORES = ("original", *(f"{LONGEST_SIDE_PREFIX}{side}" for side in reversed(LONGEST_SIDES)))
 IMAGES = 12 * BATCH  # number of images in each round of measurements; all of them are kept in memory
 
 
@@ -37,7 +37,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="bench-stores-") as folder:
         systems, sizes = {}, {}
         for store in STORES:
-            files = [encode(file, store).data for file in given]
+            files = [encode_image(file, store).data for file in given]
             sizes[store] = mean(map(len, files))
             target = Path(folder, store)
             target.mkdir()

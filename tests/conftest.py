@@ -20,7 +20,7 @@ from hypothesis import settings
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.data.preparation import prepare_command
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
 from harness.execution.context import RunContext
@@ -81,7 +81,7 @@ def pytest_collection_finish() -> None:
 def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a data directory that contains the prepared digits dataset."""
     directory = tmp_path_factory.mktemp("data")
-    prepare("digits", directory, lambda _: None)
+    prepare_dataset("digits", directory, lambda _: None)
     return directory
 
 

@@ -20,7 +20,7 @@ from PIL import Image
 import harness
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureStore
@@ -88,13 +88,13 @@ def test_curves_contain_every_report(home: Path) -> None:
 
 def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
     """Check that `embed` and the transfer evaluations compute the same features of photos with different shapes."""
-    prepare("flowers-stand-in", tmp_path, lambda _: None)
+    prepare_dataset("flowers-stand-in", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-stand-in", tmp_path)
     network = encoders.load_encoder(Runs(home / "runs"), ENCODER)
     store = FeatureStore(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
     store.keep("valid")
-    beton = Beton(flowers.beton("valid"))
-    photos = [Image.open(io.BytesIO(beton.image(int(position)).tobytes())) for position in flowers.indices("valid")]
+    beton = Beton(flowers.beton_path("valid"))
+    photos = [Image.open(io.BytesIO(beton.image(int(position)).tobytes())) for position in flowers.positions("valid")]
     assert len({photo.size for photo in photos}) > 1
     found = harness.load_encoder("table5b:byol", image_size=32).embed(photos)
     # the libraries that decode JPEG files may differ by 1 in the value of a pixel

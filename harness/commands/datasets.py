@@ -33,21 +33,21 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
     if not (counted or missing):
         return PreparedDatasets()
     from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.dataset_names import prepare_command  # noqa: PLC0415  # imports numpy
+    from harness.data.storage.dataset_names import command_to_prepare  # noqa: PLC0415  # imports numpy
 
     counts: dict[tuple[str, str], float] = {}
     commands: dict[tuple[str, str], tuple[str, ...]] = {}
     for cell, name in counted.items():
-        split_counts = inventory.counts(name, site.data)
+        split_counts = inventory.count_images(name, site.data)
         counts |= {(cell, f"split.{split}"): float(count) for split, count in split_counts.items()}
         if not split_counts:
-            commands[IMAGE_COUNT_TABLE, cell] = (prepare_command(name),)
-    lacking = inventory.absent({run.dataset for run in missing}, site.data)
+            commands[IMAGE_COUNT_TABLE, cell] = (command_to_prepare(name),)
+    lacking = inventory.find_missing_datasets({run.dataset for run in missing}, site.data)
     for run in missing:
         for name in run.cells if run.dataset in lacking else ():
             table, _, cell = name.removeprefix("table").partition(":")
             known = commands.get((table, cell), ())
-            commands[table, cell] = tuple(dict.fromkeys((*known, prepare_command(run.dataset))))
+            commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
     return PreparedDatasets(counts, any(name.endswith(STAND_IN) for name in counted.values()), commands)
 
 
@@ -61,14 +61,14 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     if not (wanted or counted):
         return plan
     from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.dataset_names import generated  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.storage.dataset_names import is_generated  # noqa: PLC0415  # imports readers and numpy
 
     pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
-    absent = inventory.absent(wanted, site.data)
-    stand_ins = {name for name in counted if generated(name)}
-    prepare_command.ready(stand_ins | wanted - (absent.keys() - pretrained), site.data, print_line)
+    absent = inventory.find_missing_datasets(wanted, site.data)
+    stand_ins = {name for name in counted if is_generated(name)}
+    prepare_command.generate_missing_datasets(stand_ins | wanted - (absent.keys() - pretrained), site.data, print_line)
     for why in absent.values():
         print_warning(f"{why}; runs that need it are left out")
     runnable = plan.without(absent)
-    inventory.check_lists({(run.dataset, run.spec.image_list) for run in runnable.missing}, site.data)
+    inventory.require_image_lists({(run.dataset, run.spec.image_list) for run in runnable.missing}, site.data)
     return runnable

@@ -52,4 +52,6 @@ def prepare(dataset: str | None, **options: Any) -> int:
     """Prepare a dataset, add image lists to it, or check it; if no name is given, list all datasets."""
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports numpy and dataset readers
 
-    return prepare_command.prepare(dataset, prepare_command.PrepareOptions(**options), read_site().data, print_line)
+    return prepare_command.run_prepare_command(
+        dataset, prepare_command.PrepareOptions(**options), read_site().data, print_line
+    )

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from harness.core.check_result import CheckResult, failed, ok
 from harness.core.errors import DataError, UserError
-from harness.data.preparation.inventory import check_lists
-from harness.data.storage.dataset_names import generated
+from harness.data.preparation.inventory import require_image_lists
+from harness.data.storage.dataset_names import is_generated
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -27,7 +27,7 @@ def _check_dataset(title: str, name: str, plan: Plan, site: Site) -> CheckResult
     try:
         return ok(title, _describe_dataset(name, plan, site))
     except UserError as error:
-        if isinstance(error, DataError) and generated(name):
+        if isinstance(error, DataError) and is_generated(name):
             return ok(title, "generated on first use")
         return failed(title, error, "`harness prepare` lists the datasets")
 
@@ -36,7 +36,7 @@ def _describe_dataset(name: str, plan: Plan, site: Site) -> str:
     """Describe a prepared dataset; raise DataError or ConfigError, with the remedy, if runs could not use it."""
     manifest = open_dataset(name, site.data).manifest
     lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
-    check_lists({(name, split) for split in lists}, site.data)
+    require_image_lists({(name, split) for split in lists}, site.data)
     kind = "stand-in" if name.endswith(STAND_IN) else f"from {manifest.source}" if manifest.source else "built in"
     images = ", ".join(f"{count} {split}" for split, count in manifest.counts.items())
     return f"{images} images, {kind}"

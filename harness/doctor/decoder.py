@@ -14,7 +14,7 @@ def check_decoder() -> CheckResult:
     import torch  # noqa: PLC0415  # importing torch takes seconds
     from torchvision.io import decode_jpeg, encode_jpeg  # noqa: PLC0415
 
-    from harness.data.loading.loader import torch_threads_kept  # noqa: PLC0415
+    from harness.data.loading.loader import preserve_torch_threads  # noqa: PLC0415
 
     if decode_jpeg(encode_jpeg(torch.zeros(3, 8, 8, dtype=torch.uint8))).shape != (3, 8, 8):
         return fail("images", "torchvision cannot decode a JPEG that it wrote", SETUP_REMEDY)
@@ -23,7 +23,7 @@ def check_decoder() -> CheckResult:
             "images", "FFCV is not installed: torchvision decodes instead (same views, but slower)", SETUP_REMEDY
         )
     try:
-        with torch_threads_kept():
+        with preserve_torch_threads():
             import harness.data.loading.ffcv_reader  # noqa: F401, PLC0415
     except ImportError as error:
         summary = f"FFCV does not work ({error}): torchvision decodes instead (same views, but slower)"

@@ -13,7 +13,7 @@ import numpy as np
 
 from harness.core.check_result import CheckResult, ok, warn
 from harness.core.parallel_map import cores, parallel_map
-from harness.data.augmentation.random_params import Draws, Integers, crop_flip, draw
+from harness.data.augmentation.random_params import Integers, ViewParams, crop_flip_view, draw_view_params
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.cost_model import costs
 from harness.planning.machines import assumed_speeds
@@ -24,7 +24,7 @@ MEASUREMENT_S = 2.0
 BATCH_SIZE = 256
 MAX_IMAGES = 8192  # largest number of images to read for the measurement; 8192 images of ImageNet take about 900 MB
 THROUGHPUT_CHECK = "images/s"
-CROPS = crop_flip((0.08, 1.0), 0.5)  # the measurement leaves out colour operations, because the GPU applies them
+CROPS = crop_flip_view((0.08, 1.0), 0.5)  # the measurement leaves out colour operations, because the GPU applies them
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,7 +55,7 @@ def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     requirements = [
         RequiredThroughput(
             dataset=run.dataset,
-            file=str(files[run.dataset].beton(run.spec.image_list)),
+            file=str(files[run.dataset].beton_path(run.spec.image_list)),
             image_size=run.cost.form.image_size,
             images_s=images_s,
             images_s_of={name: images_s * tflops / planned for name, tflops in speeds.items()},
@@ -148,10 +148,10 @@ def _decoded_images_s(required: RequiredThroughput, chosen: Integers) -> float:
     """Measure the speed of the data loader, without its first batch, for which code may have to be compiled."""
     from harness.data.loading.loader import Loader  # noqa: PLC0415  # imports torch
 
-    def drawn(_part: range, index: Integers, height: Integers, width: Integers) -> tuple[Draws, ...]:
+    def drawn(_part: range, index: Integers, height: Integers, width: Integers) -> tuple[ViewParams, ...]:
         epoch = np.zeros_like(index)
         return tuple(
-            draw(CROPS, seed=0, epoch=epoch, index=index, view_number=view, height=height, width=width)
+            draw_view_params(CROPS, seed=0, epoch=epoch, index=index, view_number=view, height=height, width=width)
             for view in range(2)
         )
 

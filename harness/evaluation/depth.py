@@ -8,8 +8,8 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from harness.data.loading.dense_loader import Scenes
-from harness.data.loading.depth_frames import CentralFrame, Frames, RandomFrame
+from harness.data.loading.dense_loader import DenseLoader
+from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, DepthTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.dense import DepthTally
 from harness.evaluation.seal import Scores, Seal, take
@@ -42,8 +42,8 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
         self.spec, self.ranks, self.total = spec, ranks, spec.steps
         self._dataset, self._device = dataset, ranks.device
         drawn = (spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed)
-        frame = RandomFrame(spec.frame, spec.crop, *drawn)
-        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, Frames.of, ranks)
+        frame = DepthTrainTransform(spec.frame, spec.crop, *drawn)
+        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, DepthBatch.stack, ranks)
         torch.manual_seed(spec.seed)
         network = DepthNetwork(encoder, filters(encoder))
         network.to(self._device).train()
@@ -57,10 +57,10 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
     def learning_rate(self, _step: int) -> float:
         return self.spec.learning_rate
 
-    def feed(self, first: int) -> Iterator[Frames]:
+    def feed(self, first: int) -> Iterator[DepthBatch]:
         return self._feed.batches(first, self.total)
 
-    def update(self, step: int, batch: Frames) -> None:
+    def update(self, step: int, batch: DepthBatch) -> None:
         def losses() -> Iterator[Tensor]:
             yield reverse_huber(self.network(self._images(batch)), batch.depths, gather=self.ranks.gather)
 
@@ -76,9 +76,9 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
         """Open the test split, and return the scores of the network after the last update."""
         return take(self.spec.evaluation, "pct_1.25", self._tested, seal, self.ranks)
 
-    def _images(self, batch: Frames) -> Tensor:
+    def _images(self, batch: DepthBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
-        return batch.images(self._dataset.mean, self._dataset.std, self.network.prediction.weight.dtype)
+        return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.prediction.weight.dtype)
 
     @torch.no_grad()
     def _tested(self) -> dict[str, float]:
@@ -86,12 +86,12 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
 
         Each process works on a part of the images.
         """
-        scenes, plan = Scenes(self._dataset, self.spec.data.test, self.ranks.threads), self.ranks.plan
+        scenes, plan = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads), self.ranks.plan
         tally, network = DepthTally(self._device), self.network.eval()
         order = np.arange(plan.rank, len(scenes), plan.world)
         try:
-            for frames in scenes.batches(order, SCORE_BATCH, CentralFrame(self.spec.frame, self.spec.crop)):
-                batch = Frames.of(frames, self._device)
+            for frames in scenes.batches(order, SCORE_BATCH, DepthTestTransform(self.spec.frame, self.spec.crop)):
+                batch = DepthBatch.stack(frames, self._device)
                 tally.add(network(self._images(batch)), batch.depths)
         finally:
             scenes.close()

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from harness.core.devices import copied_together
-from harness.data.loading.dense_loader import Scenes, uniforms
+from harness.data.loading.dense_loader import DenseLoader, draw_uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import decode_boxes
 from harness.evaluation.metrics.dense import BoxTally
@@ -110,7 +110,7 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
         return take(self.spec.evaluation, "ap50", self._tested, seal, self.ranks)
 
     def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> Example:
-        drawn = uniforms(self.spec.seed, epoch, number, len(DrawIndex))
+        drawn = draw_uniforms(self.spec.seed, epoch, number, len(DrawIndex))
         edge = longest_edge(float(drawn[DrawIndex.EDGE]), self.spec.edges)
         seed = int(drawn[DrawIndex.SAMPLES] * 2**53)  # keep all 53 bits of the random number
         return Example(number, pixels, torch.from_numpy(decode_boxes(target)), edge, seed)
@@ -131,7 +131,7 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
     def _tested(self) -> dict[str, float]:
         """Return the metrics on the test split; each process works on a part of the images."""
         plan, network = self.ranks.plan, self.network.eval()
-        scenes = Scenes(self._dataset, self.spec.data.test, self.ranks.threads)
+        scenes = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
         tally = BoxTally(len(scenes), DETECTIONS, self._dataset.classes, self.device)
         order = np.arange(plan.rank, len(scenes), plan.world)
         try:

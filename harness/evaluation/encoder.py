@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.random_params import centre_whole
+from harness.data.augmentation.random_params import largest_square_params
 from harness.evaluation.feature_cache import BATCH, in_float32
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
@@ -55,8 +55,8 @@ class Encoder(nn.Module):
     def _view(self, pixels: Tensor) -> Tensor:
         """Preprocess images of the same size, given as uint8 (N, H, W, 3)."""
         height, width = (np.full(len(pixels), side) for side in pixels.shape[1:3])
-        whole = centre_whole(height, width)
-        return augment.views(crop_and_resize(pixels, whole, self.image_size), whole, IMAGENET_MEAN, IMAGENET_STD)
+        whole = largest_square_params(height, width)
+        return augment.make_views(crop_and_resize(pixels, whole, self.image_size), whole, IMAGENET_MEAN, IMAGENET_STD)
 
 
 def _pixels(images: Images) -> list[Tensor]:

@@ -16,8 +16,8 @@ from torch import Tensor
 
 from harness.core.atomic_write import write_durably
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import Draws, centre_whole
-from harness.data.loading.batch import Integers, labels_of
+from harness.data.augmentation.random_params import ViewParams, largest_square_params
+from harness.data.loading.batch import Integers, classifier_labels
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
@@ -113,7 +113,7 @@ class FeatureStore:
         facts = {
             "encoder": self._encoder_sha256,
             "dataset": [manifest.dataset, manifest.version, manifest.split_id, manifest.store, manifest.record],
-            "file": manifest.files[data.file(split)]["sha256"],
+            "file": manifest.files[data.file_name(split)]["sha256"],
             "images": [split, manifest.lists[split]["sha256"]],
             "image_size": self._size,
             "normalisation": [data.mean, data.std],
@@ -154,18 +154,23 @@ class FeatureStore:
 
     def _computed(self, split: str) -> Features:
         data, plan = self.dataset, self._ranks.plan
-        indices, record = data.indices(split), data.facts.record
+        indices, record = data.positions(split), data.facts.record
         rows = torch.arange(len(indices), device=self.device)[plan.rank :: plan.world]
         values = torch.zeros(len(indices), self._encoder.features, device=self.device)
         shape, dtype = (
             ((len(indices),), torch.int64) if record == "class" else ((len(indices), data.classes), torch.int8)
         )
         labels = torch.zeros(shape, dtype=dtype, device=self.device)
-        with Loader(data.beton(split), BATCH, self._size, self._ranks.threads, self.device) as loader, in_float32():
+        with (
+            Loader(data.beton_path(split), BATCH, self._size, self._ranks.threads, self.device) as loader,
+            in_float32(),
+        ):
             for batch in loader.batches(indices[plan.rank :: plan.world], _centre):
-                view = augment.views(batch.crops[0], batch.draws[0], data.mean, data.std, self._ranks.threads)
+                view = augment.make_views(
+                    batch.crops[0], batch.view_params[0], data.mean, data.std, self._ranks.threads
+                )
                 here = rows[batch.offset.start : batch.offset.stop]
-                values[here], labels[here] = self._encoder(view), labels_of(batch, record)
+                values[here], labels[here] = self._encoder(view), classifier_labels(batch, record)
         # on each process, the rows that other processes computed are zero, so the sum contains every image
         return Features(self._ranks.total(values), self._ranks.total(labels))
 
@@ -182,6 +187,6 @@ def in_float32() -> Iterator[None]:
         yield
 
 
-def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[Draws]:
+def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
     """Return the augmentation parameters that crop each image to its central square."""
-    return (centre_whole(height, width),)
+    return (largest_square_params(height, width),)

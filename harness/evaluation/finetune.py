@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.data.augmentation.random_params import crop_flip
+from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
@@ -87,7 +87,7 @@ class Finetuning(FinetuneBase[Classifier]):
     def __init__(self, spec: Finetune, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         check_classes(dataset, spec.data.train)
         self.spec, self.ranks, self._dataset = spec, ranks, dataset
-        self._feed = Feed(spec, (crop_flip(spec.data.crop_area, spec.data.flip),), dataset, ranks)
+        self._feed = Feed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks)
         self._loss = loss_of(dataset.facts.record)
         self.total = updates(spec, self._feed.images)
@@ -202,12 +202,12 @@ def check_classes(dataset: Dataset, split: str) -> None:
 def _shown(dataset: Dataset, split: str) -> NDArray[np.int64]:
     """Return the class of each image in a split; if images may have several classes, return all classes that occur."""
     if dataset.facts.record != "labels":
-        return Beton(dataset.beton(split)).labels[dataset.indices(split)]
+        return Beton(dataset.beton_path(split)).labels[dataset.positions(split)]
     return np.flatnonzero((_flags(dataset, split) == PRESENT).any(0))
 
 
 def _flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
     """Return which classes each image of a split shows, as flags (images, classes)."""
-    file, positions = Beton(dataset.beton(split)), dataset.indices(split)
+    file, positions = Beton(dataset.beton_path(split)), dataset.positions(split)
     file.verify(positions)
     return np.stack([decode_labels(file.target(position)) for position in positions.tolist()])

@@ -72,7 +72,7 @@ class NearestNeighbours:
     ) -> None:
         self._encoder, self._precision, self._temperature = encoder, precision, temperature
         self._scorer = Scorer(dataset, size, ranks)
-        indices = dataset.indices("train")
+        indices = dataset.positions("train")
         # ImageNet's features take gigabytes, and a network in bfloat16 computes them with no higher precision anyway
         dtype = torch.bfloat16 if precision == "bfloat16" else torch.float32
         features = torch.zeros(len(indices), encoder.features, dtype=dtype, device=ranks.device)
@@ -97,7 +97,7 @@ def evaluate(spec: Knn, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: S
     classifier = NearestNeighbours(encoder, spec.precision, dataset, data.image_size, spec.temperature, ranks)
     broken = int((~torch.isfinite(classifier.bank.features.sum(1))).sum())
     if broken:
-        raise NotFiniteError(dataset.beton(data.train), broken)
+        raise NotFiniteError(dataset.beton_path(data.train), broken)
     tried = {f"neighbours={k}": k for k in spec.neighbours}
     return choose_by_top1(spec.evaluation, data, tried, classifier.scores, seal, ranks)
 
@@ -123,7 +123,7 @@ def online_knn(
     if dataset.facts.record != "class" or not dataset.manifest.counts["valid"]:
         note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
         return None
-    dataset = replace(dataset, excerpt=dataset.excerpt or online_images(spec))
+    dataset = replace(dataset, rehearsal_images=dataset.rehearsal_images or online_images(spec))
 
     def accuracies(encoder: ResNet) -> dict[str, float]:
         groups = {id(layer.group): layer.group for layer in norms(encoder)}  # process groups cannot be copied

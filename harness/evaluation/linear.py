@@ -19,7 +19,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from harness.data.augmentation.random_params import crop_flip
+from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Scores, Seal, choose_by_top1
@@ -126,7 +126,7 @@ class LinearEvaluation:
 def training_view(data: LinearData) -> View:
     """Return how training images are augmented: by crop and flip, and by other operations of `data.view` if given."""
     if data.view is None:
-        return crop_flip(data.crop_area, data.flip)
+        return crop_flip_view(data.crop_area, data.flip)
     return replace(data.view, crop_area=data.crop_area, flip=data.flip)
 
 

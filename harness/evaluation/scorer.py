@@ -10,8 +10,8 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import Draws, centre
-from harness.data.loading.batch import Integers, labels_of
+from harness.data.augmentation.random_params import ViewParams, centre_crop_params
+from harness.data.loading.batch import Integers, classifier_labels
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics import classification
@@ -45,9 +45,9 @@ class Scorer:
 
         """
         data = self._dataset
-        indices = data.indices(split)
+        indices = data.positions(split)
         if apart_from is not None:
-            indices = np.setdiff1d(indices, data.indices(apart_from))
+            indices = np.setdiff1d(indices, data.positions(apart_from))
             if not len(indices):
                 raise DataError(f"{data.folder}: every image of {split} is in {apart_from} too; none is left to score")
         tally = classification.tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
@@ -64,10 +64,10 @@ class Scorer:
         """
         data, plan = self._dataset, self._ranks.plan
         rows = torch.arange(len(indices), device=self._device)[plan.rank :: plan.world]
-        with Loader(data.beton(split), SCORE_BATCH, self._size, self._threads, self._device) as loader:
+        with Loader(data.beton_path(split), SCORE_BATCH, self._size, self._threads, self._device) as loader:
             for batch in loader.batches(indices[plan.rank :: plan.world], _centre):
-                view = augment.views(batch.crops[0], batch.draws[0], data.mean, data.std, self._threads)
-                yield rows[batch.offset.start : batch.offset.stop], view, labels_of(batch, data.facts.record)
+                view = augment.make_views(batch.crops[0], batch.view_params[0], data.mean, data.std, self._threads)
+                yield rows[batch.offset.start : batch.offset.stop], view, classifier_labels(batch, data.facts.record)
 
 
 def own_accuracy(task: Supervised, scorer: Scorer) -> dict[str, float]:
@@ -76,6 +76,6 @@ def own_accuracy(task: Supervised, scorer: Scorer) -> dict[str, float]:
     return {f"{task.name}.{name}": found[name] for name in ("top1", "top5")}
 
 
-def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[Draws]:
+def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
     """Return the augmentation parameters that crop each image to its central square; only this square is scored."""
-    return (centre(height, width),)
+    return (centre_crop_params(height, width),)

@@ -8,8 +8,8 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from harness.data.loading.dense_loader import Scenes
-from harness.data.loading.segmentation_crops import CentralCrop, MaskCrops, RandomCrop
+from harness.data.loading.dense_loader import DenseLoader
+from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.dense import MaskTally
@@ -41,8 +41,8 @@ class SegmentationTraining(FinetuneBase[FCN]):
     def __init__(self, spec: Segmentation, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.ranks, self.total = spec, ranks, spec.steps
         self._dataset, self._device = dataset, ranks.device
-        crop = RandomCrop(spec.crop, spec.scales, spec.flip, spec.seed)
-        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskCrops.of, ranks)
+        crop = SegmentationTrainTransform(spec.crop, spec.scales, spec.flip, spec.seed)
+        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskBatch.stack, ranks)
         torch.manual_seed(spec.seed)
         network = FCN(encoder, dataset.classes)
         network.to(self._device).train()
@@ -57,10 +57,10 @@ class SegmentationTraining(FinetuneBase[FCN]):
     def learning_rate(self, step: int) -> float:
         return tenths(step, self.total, self.spec.learning_rate, self.spec.drops)
 
-    def feed(self, first: int) -> Iterator[MaskCrops]:
+    def feed(self, first: int) -> Iterator[MaskBatch]:
         return self._feed.batches(first, self.total)
 
-    def update(self, step: int, batch: MaskCrops) -> None:
+    def update(self, step: int, batch: MaskBatch) -> None:
         seen = []
 
         def losses() -> Iterator[Tensor]:
@@ -97,13 +97,13 @@ class SegmentationTraining(FinetuneBase[FCN]):
 
         Pixels outside the central square are not scored. Each process works on a part of the images.
         """
-        scenes, plan = Scenes(self._dataset, split, self.ranks.threads), self.ranks.plan
+        scenes, plan = DenseLoader(self._dataset, split, self.ranks.threads), self.ranks.plan
         tally = MaskTally(self._dataset.classes, self._device)
         network = self.network.eval()
         order = np.arange(len(scenes))[plan.rank :: plan.world]
         try:
-            for crops in scenes.batches(order, SCORE_BATCH, CentralCrop(self.spec.crop)):
-                batch = MaskCrops.of(crops, self._device)
+            for crops in scenes.batches(order, SCORE_BATCH, SegmentationTestTransform(self.spec.crop)):
+                batch = MaskBatch.stack(crops, self._device)
                 tally.add(network(self._images(batch)), batch.masks)
         finally:
             scenes.close()
@@ -111,6 +111,6 @@ class SegmentationTraining(FinetuneBase[FCN]):
         tally.gather(self.ranks)
         return tally.results()
 
-    def _images(self, batch: MaskCrops) -> Tensor:
+    def _images(self, batch: MaskBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
-        return batch.images(self._dataset.mean, self._dataset.std, self.network.classifier.weight.dtype)
+        return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.classifier.weight.dtype)

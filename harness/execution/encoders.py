@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import torch
 
-from harness.interop.infer_architecture import Conventions, build
+from harness.interop.conventions import EncoderConventions
+from harness.interop.infer_architecture import build_imported_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import Subject
@@ -31,5 +32,5 @@ def build_encoder(spec: Subject) -> ResNet:
     """Build the encoder that a spec describes, without loading its weights."""
     # an imported encoder may differ from ours in its architecture, and in how it scales and pads images
     if isinstance(spec, Imported):
-        return build(spec.encoder, spec.width, Conventions(spec.padding, spec.inputs))
+        return build_imported_encoder(spec.encoder, spec.width, EncoderConventions(spec.padding, spec.inputs))
     return ResNet(*spec.architecture)

@@ -35,10 +35,10 @@ def dataset_of(name: str, context: RunContext, observer: RunObserver) -> Dataset
     """Open a prepared dataset; if context.scratch is set, read its files from copies in this folder."""
     dataset = open_dataset(name, Path(context.data))
     if context.rehearsal:
-        dataset = replace(dataset, excerpt=EXCERPT_IMAGES)
+        dataset = replace(dataset, rehearsal_images=EXCERPT_IMAGES)
     if not context.scratch:
         return dataset
-    return replace(dataset, nearest=Copies(dataset.manifest, Path(context.scratch), observer).nearest)
+    return replace(dataset, local_copy=Copies(dataset.manifest, Path(context.scratch), observer).nearest)
 
 
 def discard_copy(path: Path | None, context: RunContext) -> None:

@@ -20,7 +20,7 @@ from pathlib import Path
 import torch
 
 from harness.config.method_file import COPY
-from harness.data.storage.beton import DamagedError, forget_checks
+from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.evaluation.knn import online_knn
 from harness.evaluation.scorer import Scorer, own_accuracy
 from harness.execution.active_run import ActiveRun, start_run
@@ -66,7 +66,7 @@ def execute(
     the file context.stop. A stop does not change the run's record, and the run can be resumed.
     """
     torch.set_num_threads(context.threads)
-    forget_checks()
+    reset_checksum_cache()
     find_own(Path(context.data))
     runs, begun = Runs(Path(context.runs)), list[ActiveRun]()
     try:
@@ -82,7 +82,7 @@ def execute(
             if theirs is not None:
                 begun.append(theirs)
         return _work(begun, context)
-    except DamagedError as error:
+    except DamagedDatasetError as error:
         discard_copy(error.path, context)
         raise
     except OSError as error:

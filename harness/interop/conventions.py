@@ -15,7 +15,7 @@ from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 
-def pad_same(encoder: nn.Module) -> None:
+def use_same_padding(encoder: nn.Module) -> None:
     """Make strided convolutions and max-pools pad their inputs like TensorFlow's option SAME; weights do not change.
 
     For a stride of 1 and an odd kernel, torch and SAME pad in the same way. For a 3x3 kernel of stride 2 and an even
@@ -23,7 +23,11 @@ def pad_same(encoder: nn.Module) -> None:
     pixel.
     """
     for layer in encoder.modules():
-        if isinstance(layer, nn.Conv2d | nn.MaxPool2d) and _first(layer.stride) > 1 and _first(layer.kernel_size) > 1:
+        if (
+            isinstance(layer, nn.Conv2d | nn.MaxPool2d)
+            and _square_side(layer.stride) > 1
+            and _square_side(layer.kernel_size) > 1
+        ):
             layer.padding = (0, 0)
             layer.register_forward_pre_hook(_pad)
 
@@ -36,29 +40,32 @@ def _pad(layer: nn.Module, inputs: tuple[Tensor]) -> Tensor:
     """
     (x,) = inputs
     # compute the padding for every input, because `pixel_networks.dilate` may change the layer's stride and dilation
-    kernel, stride = 1 + _first(layer.dilation) * (_first(layer.kernel_size) - 1), _first(layer.stride)
-    top, bottom = _sides(x.shape[-2], kernel, stride)
-    left, right = _sides(x.shape[-1], kernel, stride)
+    kernel, stride = (
+        1 + _square_side(layer.dilation) * (_square_side(layer.kernel_size) - 1),
+        _square_side(layer.stride),
+    )
+    top, bottom = _same_padding(x.shape[-2], kernel, stride)
+    left, right = _same_padding(x.shape[-1], kernel, stride)
     return F.pad(x, (left, right, top, bottom))
 
 
-def _sides(side: int, kernel: int, stride: int) -> tuple[int, int]:
+def _same_padding(side: int, kernel: int, stride: int) -> tuple[int, int]:
     windows = -(-side // stride)
     missing = max((windows - 1) * stride + kernel - side, 0)
     return missing // 2, missing - missing // 2
 
 
-def _first(value: Any) -> int:
+def _square_side(value: Any) -> int:
     """Return the side of a square kernel or stride; torch stores one number for pools and two for convolutions."""
     return int(value[0] if isinstance(value, tuple) else value)
 
 
 Padding = Literal["torch", "same", "same_pool"]
-Inputs = Literal["normalised", "unit"]
+InputScale = Literal["normalised", "unit"]
 
 
 @dataclass(frozen=True)
-class Conventions:
+class EncoderConventions:
     """How an encoder expects images to be scaled, and how its layers pad their inputs.
 
     Attributes:
@@ -70,28 +77,28 @@ class Conventions:
     """
 
     padding: Padding = "torch"
-    inputs: Inputs = "normalised"
+    inputs: InputScale = "normalised"
 
     def __str__(self) -> str:
         return f"{self.padding} padding and {self.inputs} inputs"
 
-    def adopt(self, encoder: ResNet) -> None:
+    def apply_to(self, encoder: ResNet) -> None:
         """Make `encoder` pad and scale normalised images by these conventions, without changing its weights."""
         if self.inputs == "unit":
             # undo the normalisation before padding, because encoders for values from 0 to 1 expect a black border
-            encoder.conv1.register_forward_pre_hook(_unit)
+            encoder.conv1.register_forward_pre_hook(_undo_normalisation)
         if self.padding == "same":
-            pad_same(encoder)
+            use_same_padding(encoder)
         elif self.padding == "same_pool":
-            pad_same(encoder.pool)
+            use_same_padding(encoder.pool)
 
 
-TORCH = Conventions()
-DEEPMIND = Conventions(padding="same")
-SIMCLR = Conventions(padding="same_pool", inputs="unit")
+TORCH_CONVENTIONS = EncoderConventions()
+DEEPMIND_CONVENTIONS = EncoderConventions(padding="same")
+SIMCLR_CONVENTIONS = EncoderConventions(padding="same_pool", inputs="unit")
 
 
-def _unit(_conv: nn.Module, inputs: tuple[Tensor]) -> Tensor:
+def _undo_normalisation(_conv: nn.Module, inputs: tuple[Tensor]) -> Tensor:
     """Undo the normalisation of the images: x * std + mean."""
     (x,) = inputs
     mean, std = (x.new_tensor(values)[:, None, None] for values in (IMAGENET_MEAN, IMAGENET_STD))

@@ -28,39 +28,39 @@ _BLOCK = re.compile(r"block_group_(\d+)/~/block_(\d+)/~/(?:(conv|batchnorm)_(\d+
 _STEM = {"initial_conv": "conv1", "initial_batchnorm": "bn1"}
 
 
-class HaikuError(ConfigError):
+class DeepMindCheckpointError(ConfigError):
     """Raised if a pickle is not a BYOL checkpoint, or refers to objects that no BYOL checkpoint needs."""
 
 
-def read_haiku(path: Path) -> dict[str, Tensor]:
+def read_deepmind_checkpoint(path: Path) -> dict[str, Tensor]:
     """Return the online encoder of a checkpoint, with torchvision's names for its tensors."""
     try:
-        checkpoint = read_pickle(path, _ADMITTED)
+        checkpoint = read_pickle(path, _ALLOWED_GLOBALS)
     except RefusedError as error:
-        raise HaikuError(
+        raise DeepMindCheckpointError(
             f"{path} {error}, which no BYOL checkpoint needs; refused, and none of its code was run"
         ) from None
     except PickleError as error:
-        raise HaikuError(f"{path} {error}; fetch it again") from None
+        raise DeepMindCheckpointError(f"{path} {error}; fetch it again") from None
     try:
         experiment = checkpoint["experiment_state"]
         parameters, state = experiment["online_params"], experiment["online_state"]
     except (KeyError, TypeError, IndexError):
-        raise HaikuError(f"{path} holds no experiment_state with online_params and online_state") from None
+        raise DeepMindCheckpointError(f"{path} holds no experiment_state with online_params and online_state") from None
     try:
-        return torchvision_names(parameters, state)
+        return rename_to_torchvision(parameters, state)
     # these errors mean that the file lacks a dictionary or an array that every BYOL checkpoint contains
     except (AttributeError, TypeError, ValueError) as error:
-        raise HaikuError(f"{path} holds no ResNet: {error}") from None
+        raise DeepMindCheckpointError(f"{path} holds no ResNet: {error}") from None
 
 
-def torchvision_names(parameters: Mapping[str, Any], state: Mapping[str, Any]) -> dict[str, Tensor]:
+def rename_to_torchvision(parameters: Mapping[str, Any], state: Mapping[str, Any]) -> dict[str, Tensor]:
     """Return the encoder's tensors by torchvision's names, given nested dictionaries {module: {name: array}}."""
     tensors: dict[str, Tensor] = {}
     for module in sorted(parameters):
         if module.startswith(_HEADS):
             continue
-        name, is_norm = _name(module)
+        name, is_norm = _torchvision_name(module)
         if not is_norm:
             # convert the order of dimensions from height, width, input, output to output, input, height, width
             tensors[f"{name}.weight"] = _tensor(parameters, module, "w").permute(3, 2, 0, 1)
@@ -73,14 +73,14 @@ def torchvision_names(parameters: Mapping[str, Any], state: Mapping[str, Any]) -
     return tensors
 
 
-def _name(module: str) -> tuple[str, bool]:
+def _torchvision_name(module: str) -> tuple[str, bool]:
     """Return torchvision's name for a part of the encoder, and whether this part is a batch norm."""
     inner = module.partition("/~/")[2]
     if inner in _STEM:
         return _STEM[inner], inner.endswith("batchnorm")
-    if (found := _BLOCK.fullmatch(inner)) is None:
+    if (block_match := _BLOCK.fullmatch(inner)) is None:
         raise ValueError(f"its module {module} does not belong to a ResNet of version 1")
-    group, block, kind, number, shortcut = found.groups()
+    group, block, kind, number, shortcut = block_match.groups()
     prefix = f"layer{int(group) + 1}.{block}"
     if shortcut is not None:
         return f"{prefix}.downsample.{int(shortcut == 'batchnorm')}", shortcut == "batchnorm"
@@ -115,7 +115,7 @@ def _mapping(_budget: Budget, items: Any) -> Any:
 
 _STATE = named_tuple(("online_params", "target_params", "online_state", "target_state", "opt_state"))
 _SCALAR = Named(lambda _budget, _kind, _data: None)  # single numbers are ignored, because weights are always arrays
-_ADMITTED = ARRAYS | {
+_ALLOWED_GLOBALS = ARRAYS | {
     "numpy.core.multiarray.scalar": _SCALAR,
     "numpy._core.multiarray.scalar": _SCALAR,
     "dill._dill._create_array": Named(_array),

@@ -14,8 +14,8 @@ from torch import Tensor
 
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.data.augmentation.random_params import CENTRE
-from harness.interop.conventions import TORCH, Conventions
+from harness.data.augmentation.random_params import CENTRE_CROP_FRACTION
+from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import Spec, Subject, subject_of
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
@@ -26,7 +26,7 @@ from harness.tracking.runs_folder import Runs
 from harness.tracking.spec_file import read_spec
 
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
-KNOWN = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
+ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
 
 
 def export_encoder(key: str, form: str, out: Path | None, runs: Runs, say: Callable[[str], None]) -> int:
@@ -36,18 +36,20 @@ def export_encoder(key: str, form: str, out: Path | None, runs: Runs, say: Calla
     the weights of the model's classifier are missing. Such a file cannot contain texts, which are therefore written to
     a JSON file beside it.
     """
-    facts = facts_of(runs, key)
-    shown = f"{facts['encoder']} of width {facts['width']}, {facts['norm']} norm, {_conventions(facts)}"
-    if form != "safetensors" and not is_known(facts, form):
+    metadata = encoder_metadata(runs, key)
+    shown = f"{metadata['encoder']} of width {metadata['width']}, {metadata['norm']} norm, {_conventions(metadata)}"
+    if form != "safetensors" and not library_has_model(metadata, form):
         raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
-    tensors = trained_tensors(runs, key)
+    tensors = load_encoder_tensors(runs, key)
     if form == "safetensors":
-        path = out or Path(f"{facts['encoder']}-{key}.safetensors")
-        write_safetensors(path, tensors, facts)
+        path = out or Path(f"{metadata['encoder']}-{key}.safetensors")
+        write_safetensors(path, tensors, metadata)
     else:
-        path = out or Path(f"{facts['encoder']}-{key}.pth")
-        write_file(path, lambda file: torch.save(tensors, file))
-        write_file(path.with_name(f"{path.name}.json"), lambda file: file.write(json.dumps(facts, indent=1).encode()))
+        path = out or Path(f"{metadata['encoder']}-{key}.pth")
+        write_output_file(path, lambda file: torch.save(tensors, file))
+        write_output_file(
+            path.with_name(f"{path.name}.json"), lambda file: file.write(json.dumps(metadata, indent=1).encode())
+        )
     say(f"{shown}, of run {key}: {path}")
     return 0
 
@@ -57,31 +59,31 @@ def publish_encoder(key: str, folder: Path, runs: Runs) -> tuple[dict[str, Any],
 
     Return the facts about the encoder, and which of torchvision and timm have its model.
     """
-    facts = facts_of(runs, key)
-    libraries = [library for library in KNOWN if is_known(facts, library)]
-    write_safetensors(folder / "model.safetensors", trained_tensors(runs, key), facts)
+    metadata = encoder_metadata(runs, key)
+    libraries = [library for library in ENCODERS_BY_LIBRARY if library_has_model(metadata, library)]
+    write_safetensors(folder / "model.safetensors", load_encoder_tensors(runs, key), metadata)
     if "timm" in libraries:
-        config = json.dumps(_timm_config(facts), indent=1).encode()
-        write_file(folder / "config.json", lambda file: file.write(config))
-    return facts, libraries
+        config = json.dumps(_timm_config(metadata), indent=1).encode()
+        write_output_file(folder / "config.json", lambda file: file.write(config))
+    return metadata, libraries
 
 
-def _timm_config(facts: Mapping[str, Any]) -> dict[str, Any]:
+def _timm_config(metadata: Mapping[str, Any]) -> dict[str, Any]:
     """Return the architecture of an encoder and the preparation of test images, in the form that timm reads."""
     prepared = {
-        "input_size": [3, facts["image_size"], facts["image_size"]],
-        "mean": facts["mean"],
-        "std": facts["std"],
+        "input_size": [3, metadata["image_size"], metadata["image_size"]],
+        "mean": metadata["mean"],
+        "std": metadata["std"],
         "interpolation": "bicubic",
-        "crop_pct": CENTRE[0] / CENTRE[1],
+        "crop_pct": CENTRE_CROP_FRACTION[0] / CENTRE_CROP_FRACTION[1],
         "num_classes": 0,
         "first_conv": "conv1",
         "classifier": "fc",
     }
-    return {"architecture": facts["encoder"], "num_classes": 0, "pretrained_cfg": prepared}
+    return {"architecture": metadata["encoder"], "num_classes": 0, "pretrained_cfg": prepared}
 
 
-def facts_of(runs: Runs, key: str) -> dict[str, Any]:
+def encoder_metadata(runs: Runs, key: str) -> dict[str, Any]:
     """Return what other projects need to know about an encoder: architecture, inputs, settings, run key and commit.
 
     An encoder expects (x - mean) / std, where x are the red, green and blue values of an image, from 0 to 1.
@@ -93,7 +95,7 @@ def facts_of(runs: Runs, key: str) -> dict[str, Any]:
     if not isinstance(spec, Subject):
         raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_of(spec)}")
     encoder, width, norm = spec.architecture
-    conventions = Conventions(spec.padding, spec.inputs) if isinstance(spec, Imported) else TORCH
+    conventions = EncoderConventions(spec.padding, spec.inputs) if isinstance(spec, Imported) else TORCH_CONVENTIONS
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {
         "key": key,
@@ -110,17 +112,17 @@ def facts_of(runs: Runs, key: str) -> dict[str, Any]:
     }
 
 
-def is_known(facts: Mapping[str, Any], library: str) -> bool:
+def library_has_model(metadata: Mapping[str, Any], library: str) -> bool:
     """Return whether torchvision or timm has the model of an encoder, under the same name."""
-    same = (facts["width"], facts["norm"], _conventions(facts)) == (1, "batch", TORCH)
-    return same and facts["encoder"] in KNOWN[library]
+    same = (metadata["width"], metadata["norm"], _conventions(metadata)) == (1, "batch", TORCH_CONVENTIONS)
+    return same and metadata["encoder"] in ENCODERS_BY_LIBRARY[library]
 
 
-def _conventions(facts: Mapping[str, Any]) -> Conventions:
-    return Conventions(facts["padding"], facts["inputs"])
+def _conventions(metadata: Mapping[str, Any]) -> EncoderConventions:
+    return EncoderConventions(metadata["padding"], metadata["inputs"])
 
 
-def trained_tensors(runs: Runs, key: str) -> dict[str, Tensor]:
+def load_encoder_tensors(runs: Runs, key: str) -> dict[str, Tensor]:
     """Return the weights of a run's encoder, with torchvision's parameter names."""
     trained = runs.folder(key) / "encoder.safetensors"
     if not trained.exists():
@@ -128,13 +130,13 @@ def trained_tensors(runs: Runs, key: str) -> dict[str, Tensor]:
     return load_tensors(trained, f"run `harness retire {key} --reason damaged`, and the next sweep trains it again")
 
 
-def write_safetensors(path: Path, tensors: dict[str, Tensor], facts: Mapping[str, Any]) -> None:
+def write_safetensors(path: Path, tensors: dict[str, Tensor], metadata: Mapping[str, Any]) -> None:
     """Write an encoder with its facts as metadata; all values that are not texts are written as JSON."""
-    told = {name: value if isinstance(value, str) else json.dumps(value) for name, value in facts.items()}
-    write_file(path, lambda file: file.write(save(tensors, {"format": "pt", **told})))
+    texts = {name: value if isinstance(value, str) else json.dumps(value) for name, value in metadata.items()}
+    write_output_file(path, lambda file: file.write(save(tensors, {"format": "pt", **texts})))
 
 
-def write_file(path: Path, write: Callable[..., object]) -> None:
+def write_output_file(path: Path, write: Callable[..., object]) -> None:
     """Write a file that the user has named by calling `write(file)`; raise ConfigError if this is impossible."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

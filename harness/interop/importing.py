@@ -15,12 +15,12 @@ from harness.config.declarations import folder_of_kind
 from harness.config.yaml_document import read_yaml
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.interop.conventions import DEEPMIND, SIMCLR, TORCH, Conventions
-from harness.interop.deepmind_pickle import read_haiku
-from harness.interop.infer_architecture import MismatchError, fit
-from harness.interop.simclr import read_simclr
-from harness.interop.tensorflow_checkpoint import Checkpoint, is_checkpoint
-from harness.interop.torch_files import read_safetensors, read_torch
+from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
+from harness.interop.deepmind_pickle import read_deepmind_checkpoint
+from harness.interop.infer_architecture import ArchitectureMismatchError, match_resnet
+from harness.interop.simclr import read_simclr_encoder
+from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, is_tensorflow_checkpoint
+from harness.interop.torch_files import read_safetensors, read_state_dict
 from harness.models.tensor_files import save_tensors, tensors_sha256
 from harness.specs.imported import Imported
 from harness.specs.run_key import plain, run_key
@@ -39,10 +39,10 @@ def import_encoder(file: Path, name: str, runs: Runs, commit: str, say: Callable
     """
     if not _NAME.fullmatch(name):
         raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
-    tensors, conventions, source = _read_bundle(file) if is_checkpoint(file) else _read(file)
+    tensors, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
     try:
-        encoder, width, state = fit(tensors)
-    except MismatchError as error:
+        encoder, width, state = match_resnet(tensors)
+    except ArchitectureMismatchError as error:
         raise ConfigError(f"{file}: {error}") from None
     spec = Imported(
         kind="imported",
@@ -52,42 +52,46 @@ def import_encoder(file: Path, name: str, runs: Runs, commit: str, say: Callable
         tensors_sha256=tensors_sha256(state),
         inputs=conventions.inputs,
     )
-    described = _describe(name, spec, source)
-    _keep(spec, state, source, runs, commit)
+    described = _write_declaration(name, spec, source)
+    _store_as_run(spec, state, source, runs, commit)
     shown = f"{encoder} of width {width}, {conventions}"
     say(f"{shown}, from {source['origin']}: {runs.folder(run_key(spec))}")
     say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
     return 0
 
 
-def _read(file: Path) -> tuple[dict[str, Tensor], Conventions, dict[str, str]]:
+def _read_file(file: Path) -> tuple[dict[str, Tensor], EncoderConventions, dict[str, str]]:
     """Read a checkpoint; return its tensors, how its encoder scales and pads images, and facts about the file.
 
     The tensors have the same names as in torchvision.
     """
     sha256 = _sha256([file])
     if file.suffix in (".pkl", ".pickle"):
-        return read_haiku(file), DEEPMIND, {"file": file.name, "origin": "haiku", "sha256": sha256}
+        return (
+            read_deepmind_checkpoint(file),
+            DEEPMIND_CONVENTIONS,
+            {"file": file.name, "origin": "haiku", "sha256": sha256},
+        )
     if file.suffix in (".pth", ".pt", ".bin"):
-        return read_torch(file), TORCH, {"file": file.name, "origin": "torch", "sha256": sha256}
+        return read_state_dict(file), TORCH_CONVENTIONS, {"file": file.name, "origin": "torch", "sha256": sha256}
     if file.suffix == ".safetensors":
         return *read_safetensors(file), {"file": file.name, "origin": "safetensors", "sha256": sha256}
     known = ".pkl (DeepMind's BYOL checkpoints), .index (SimCLR checkpoints), .pth, .pt, .bin or .safetensors"
     raise ConfigError(f"{file}: must end in {known}")
 
 
-def _read_bundle(path: Path) -> tuple[dict[str, Tensor], Conventions, dict[str, str]]:
+def _read_tensorflow(path: Path) -> tuple[dict[str, Tensor], EncoderConventions, dict[str, str]]:
     """Read a TensorFlow checkpoint, which consists of several files.
 
-    Like `_read`, return the tensors, how the encoder scales and pads images, and facts about the files.
+    Like `_read_file`, return the tensors, how the encoder scales and pads images, and facts about the files.
     """
-    checkpoint = Checkpoint(path)
-    tensors = read_simclr(checkpoint)
+    checkpoint = TensorFlowCheckpoint(path)
+    tensors = read_simclr_encoder(checkpoint)
     source = {"file": checkpoint.index.name, "origin": "tensorflow", "sha256": _sha256(checkpoint.files())}
-    return tensors, SIMCLR, source
+    return tensors, SIMCLR_CONVENTIONS, source
 
 
-def _describe(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
+def _write_declaration(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
     """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
     path = folder_of_kind("imported") / f"{name}.yaml"
     own = {key: value for key, value in plain(spec).items() if key != "kind"}
@@ -105,7 +109,7 @@ def _describe(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
     return path
 
 
-def _keep(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs, commit: str) -> None:
+def _store_as_run(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs, commit: str) -> None:
     started = time.time()
     key = write_spec(runs, spec)
     save_tensors(runs.folder(key) / "encoder.safetensors", state)

@@ -11,21 +11,21 @@ import torch
 from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
-from harness.interop.conventions import TORCH, Conventions
+from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.norm import BatchNorm
 from harness.models.resnet import ENCODERS, Basic, Bottleneck, ResNet, convolution
 
-_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})")
+_SHAPE_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})")
 # the names of tensors that are ignored: torchvision's classifier, and the batch counters of its batch norms
-_LEFT_OUT = re.compile(r"fc\..*|.*\.num_batches_tracked")
+_IGNORED_TENSORS = re.compile(r"fc\..*|.*\.num_batches_tracked")
 
 
-class MismatchError(ConfigError):
+class ArchitectureMismatchError(ConfigError):
     """Raised for the first tensor that does not fit a ResNet; the message says what was found and what is required."""
 
 
 @dataclass(frozen=True)
-class Shape:
+class ResNetShape:
     """The architecture of a ResNet; `stages` holds the number of blocks and of channels for each stage.
 
     The output of a bottleneck block has four times as many channels as `stages` says. The architecture can be written
@@ -41,54 +41,60 @@ class Shape:
         return "-".join([self.block, str(self.stem), *(f"{blocks}x{channels}" for blocks, channels in self.stages)])
 
 
-def fit(tensors: Mapping[str, Tensor]) -> tuple[str, int, dict[str, Tensor]]:
+def match_resnet(tensors: Mapping[str, Tensor]) -> tuple[str, int, dict[str, Tensor]]:
     """Return the encoder's name and width, and its tensors in single precision, from tensors with torchvision's names.
 
-    The returned name is a key of ENCODERS or, for any other architecture, the text form of its `Shape`. Raises
+    The returned name is a key of ENCODERS or, for any other architecture, the text form of its `ResNetShape`. Raises
     MismatchError if the tensors do not fit a ResNet.
     """
-    encoder, width = _named(shape_of(tensors), tensors["conv1.weight"].shape)
+    encoder, width = _find_name_and_width(infer_shape(tensors), tensors["conv1.weight"].shape)
     state = {}
     with torch.device("meta"):
-        wanted = build(encoder, width).state_dict()
+        wanted = build_imported_encoder(encoder, width).state_dict()
     for name, want in wanted.items():
         if name not in tensors:
-            raise MismatchError(f"{name} is missing; {encoder} of width {width} needs {_size(want)}")
+            raise ArchitectureMismatchError(
+                f"{name} is missing; {encoder} of width {width} needs {_format_shape(want)}"
+            )
         if tensors[name].shape != want.shape or not tensors[name].is_floating_point():
-            found = f"found {_size(tensors[name])} of {str(tensors[name].dtype).removeprefix('torch.')}"
-            raise MismatchError(f"{name}: {found}; {encoder} of width {width} needs {_size(want)} of float32")
+            description = f"found {_format_shape(tensors[name])} of {str(tensors[name].dtype).removeprefix('torch.')}"
+            raise ArchitectureMismatchError(
+                f"{name}: {description}; {encoder} of width {width} needs {_format_shape(want)} of float32"
+            )
         state[name] = tensors[name].detach().float().clone(memory_format=torch.contiguous_format)
     for name, tensor in tensors.items():
-        if name not in wanted and not _LEFT_OUT.fullmatch(name):
-            raise MismatchError(f"{name}: found {_size(tensor)}; {encoder} of width {width} has no tensor of that name")
+        if name not in wanted and not _IGNORED_TENSORS.fullmatch(name):
+            raise ArchitectureMismatchError(
+                f"{name}: found {_format_shape(tensor)}; {encoder} of width {width} has no tensor of that name"
+            )
     return encoder, width, state
 
 
-def shape_of(tensors: Mapping[str, Tensor]) -> Shape:
+def infer_shape(tensors: Mapping[str, Tensor]) -> ResNetShape:
     """Find the architecture of a ResNet from the names of its tensors and the sizes of a few convolutions.
 
-    The function `fit` checks the sizes of all tensors later.
+    The function `match_resnet` checks the sizes of all tensors later.
     """
-    stem = _first_of("conv1.weight", tensors)
+    stem = _output_channels("conv1.weight", tensors)
     stages: list[tuple[int, int]] = []
     while (first := f"layer{len(stages) + 1}.0.conv1.weight") in tensors or not stages:
-        channels = _first_of(first, tensors)
+        channels = _output_channels(first, tensors)
         blocks = 1
         while first.replace(".0.", f".{blocks}.") in tensors:
             blocks += 1
         stages.append((blocks, channels))
-    return Shape("bottleneck" if "layer1.0.conv3.weight" in tensors else "basic", stem, tuple(stages))
+    return ResNetShape("bottleneck" if "layer1.0.conv3.weight" in tensors else "basic", stem, tuple(stages))
 
 
-def build(encoder: str, width: int, conventions: Conventions = TORCH) -> ResNet:
+def build_imported_encoder(encoder: str, width: int, conventions: EncoderConventions = TORCH_CONVENTIONS) -> ResNet:
     """Build the network of an imported encoder, with initial weights."""
-    unnamed = _TEXT.fullmatch(encoder)
-    net = ResNet(encoder, width) if unnamed is None else _shaped(unnamed)
-    conventions.adopt(net)
+    unnamed = _SHAPE_TEXT.fullmatch(encoder)
+    net = ResNet(encoder, width) if unnamed is None else _build_from_text(unnamed)
+    conventions.apply_to(net)
     return net
 
 
-def _shaped(text: re.Match[str]) -> ResNet:
+def _build_from_text(text: re.Match[str]) -> ResNet:
     """Build a ResNet with four stages from the text that describes its architecture."""
     block, stem, stages = text.groups()
     kind = Basic if block == "basic" else Bottleneck
@@ -107,7 +113,7 @@ def _shaped(text: re.Match[str]) -> ResNet:
     return net.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
 
 
-def _named(shape: Shape, first: torch.Size) -> tuple[str, int]:
+def _find_name_and_width(shape: ResNetShape, first: torch.Size) -> tuple[str, int]:
     """Return the name in ENCODERS and the width of the encoder with this architecture.
 
     If several encoders fit, choose the one whose first convolution has weights of the shape `first`. If no encoder
@@ -119,23 +125,27 @@ def _named(shape: Shape, first: torch.Size) -> tuple[str, int]:
         if width and plan.depths == tuple(blocks for blocks, _ in shape.stages):
             with torch.device("meta"):
                 net = ResNet(name, width)
-            if shape_of(net.state_dict()) == shape:
+            if infer_shape(net.state_dict()) == shape:
                 fitting[net.conv1.weight.shape] = name, width
     if fitting:
         return fitting.get(first) or next(iter(fitting.values()))
     if len(shape.stages) != 4:
-        raise MismatchError(f"layer{len(shape.stages)} is the last of {len(shape.stages)} stages; a ResNet has 4")
+        raise ArchitectureMismatchError(
+            f"layer{len(shape.stages)} is the last of {len(shape.stages)} stages; a ResNet has 4"
+        )
     return str(shape), 1
 
 
-def _first_of(name: str, tensors: Mapping[str, Tensor]) -> int:
+def _output_channels(name: str, tensors: Mapping[str, Tensor]) -> int:
     """Return the number of output channels of a convolution."""
     if name not in tensors:
-        raise MismatchError(f"{name} is missing; every ResNet has one")
+        raise ArchitectureMismatchError(f"{name} is missing; every ResNet has one")
     if tensors[name].ndim != 4 or not tensors[name].numel():
-        raise MismatchError(f"{name}: found {_size(tensors[name])}; a ResNet needs outputs x inputs x height x width")
+        raise ArchitectureMismatchError(
+            f"{name}: found {_format_shape(tensors[name])}; a ResNet needs outputs x inputs x height x width"
+        )
     return len(tensors[name])
 
 
-def _size(tensor: Tensor) -> str:
+def _format_shape(tensor: Tensor) -> str:
     return "x".join(map(str, tensor.shape)) or "a single number"

@@ -9,7 +9,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError
+from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, TensorFlowCheckpointError
 
 # This pattern matches the names of the encoder's tensors, but not those of the projection layers or the optimizer.
 _ENCODER = re.compile(r"base_model/(conv2d|batch_normalization)(_\d+)?/\w+")
@@ -18,20 +18,20 @@ _NORM = {"gamma": "weight", "beta": "bias", "moving_mean": "running_mean", "movi
 _KERNELS = re.compile(r"7(1131(131)*)+")
 
 
-def read_simclr(checkpoint: Checkpoint) -> dict[str, Tensor]:
+def read_simclr_encoder(checkpoint: TensorFlowCheckpoint) -> dict[str, Tensor]:
     """Return the encoder of a checkpoint, without the layers that follow it."""
     try:
-        return torchvision_names({n: checkpoint.tensor(n) for n in checkpoint.entries if _ENCODER.fullmatch(n)})
+        return rename_to_torchvision({n: checkpoint.tensor(n) for n in checkpoint.entries if _ENCODER.fullmatch(n)})
     except ValueError as error:
-        raise CheckpointError(f"{checkpoint.index} holds no ResNet of SimCLR's: {error}") from None
+        raise TensorFlowCheckpointError(f"{checkpoint.index} holds no ResNet of SimCLR's: {error}") from None
 
 
-def torchvision_names(arrays: Mapping[str, np.ndarray]) -> dict[str, Tensor]:
+def rename_to_torchvision(arrays: Mapping[str, np.ndarray]) -> dict[str, Tensor]:
     """Return an encoder's tensors, with torchvision's names.
 
     TensorFlow numbers the convolutions in the order in which they were created, and the batch norms in the same way.
     """
-    layers = _layers(_sides(arrays))
+    layers = _layer_names(_kernel_sizes(arrays))
     tensors: dict[str, Tensor] = {}
     rest = set(arrays)
     for i, (conv, norm) in enumerate(layers):
@@ -50,7 +50,7 @@ def torchvision_names(arrays: Mapping[str, np.ndarray]) -> dict[str, Tensor]:
     return tensors
 
 
-def _sides(arrays: Mapping[str, np.ndarray]) -> str:
+def _kernel_sizes(arrays: Mapping[str, np.ndarray]) -> str:
     """Return the kernel sizes of all convolutions as a text with one digit for each."""
     sides = ""
     for i in range(max(1, sum(name.endswith("/kernel") for name in arrays))):
@@ -64,7 +64,7 @@ def _sides(arrays: Mapping[str, np.ndarray]) -> str:
     return sides
 
 
-def _layers(sides: str) -> list[tuple[str, str]]:
+def _layer_names(sides: str) -> list[tuple[str, str]]:
     """Return torchvision's names for each convolution and its batch norm, in the order in which they were created.
 
     If a block has a convolution in its shortcut, this convolution was created first.

@@ -12,10 +12,10 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, structure
-from harness.interop.conventions import Conventions
+from harness.interop.conventions import EncoderConventions
 
 
-def read_torch(path: Path) -> dict[str, Tensor]:
+def read_state_dict(path: Path) -> dict[str, Tensor]:
     """Read a file written by torch.save; use torch's restricted reader, which accepts only tensors."""
     try:
         state = torch.load(path, map_location="cpu", weights_only=True)
@@ -28,7 +28,7 @@ def read_torch(path: Path) -> dict[str, Tensor]:
             problem = f"asks for {asked[1]}, which is not a tensor; refused, and none of its code was run"
         raise ConfigError(f"{path} {problem}") from None
     named = isinstance(state, Mapping) and all(isinstance(name, str) for name in state)
-    if not (named and all(isinstance(one, Tensor) and one.layout == torch.strided for one in state.values())):
+    if not (named and all(isinstance(value, Tensor) and value.layout == torch.strided for value in state.values())):
         raise ConfigError(f"{path} is not a plain state dict (names to tensors); save the model's state_dict() alone")
     # refuse tensors that share memory: those of a small file could need far more memory once they are copied
     if sum(tensor.nbytes for tensor in state.values()) > path.stat().st_size:
@@ -36,13 +36,15 @@ def read_torch(path: Path) -> dict[str, Tensor]:
     return dict(state)
 
 
-def read_safetensors(path: Path) -> tuple[dict[str, Tensor], Conventions]:
+def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]:
     """Return the tensors of a file, and how the encoder scales and pads images, if the file says so."""
     try:
         with safe_open(path, "pt") as file:
             tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
-            noted = file.metadata() or {}
-            return tensors, structure(Conventions, {k: v for k, v in noted.items() if k in ("padding", "inputs")})
+            metadata = file.metadata() or {}
+            return tensors, structure(
+                EncoderConventions, {k: v for k, v in metadata.items() if k in ("padding", "inputs")}
+            )
     except StructureError as error:
         raise ConfigError(f"{path}: its metadata: {error}") from None
     except SafetensorError as error:

@@ -69,13 +69,13 @@ def _count(form: Form) -> None:
     """
     import torch  # noqa: PLC0415  # takes seconds, and is rarely needed
 
-    from harness.interop.infer_architecture import build  # noqa: PLC0415  # imports torch
+    from harness.interop.infer_architecture import build_imported_encoder  # noqa: PLC0415  # imports torch
     from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes  # noqa: PLC0415  # imports torch
 
     encoder, _, width = form.encoder.rpartition("_x")
     shape, known = (3, form.image_size, form.image_size), costs().encoders.get(form.encoder)
     with torch.device("meta"):
-        network = build(encoder, int(width))
+        network = build_imported_encoder(encoder, int(width))
     kept = kept_bytes(network, shape)
     costs().encoders[form.encoder] = EncoderCost(
         parameters=sum(parameter.numel() for parameter in network.parameters()),

@@ -18,11 +18,11 @@ from torch import Tensor
 
 from harness.core.devices import has_streams
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import Draws, draw
-from harness.data.loading.batch import Batch, Integers, labels_of
-from harness.data.loading.dense_loader import Scenes
+from harness.data.augmentation.random_params import ViewParams, draw_view_params
+from harness.data.loading.batch import Batch, Integers, classifier_labels
+from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.loader import Loader
-from harness.data.loading.sampler import Stream
+from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import Pretrain
 from harness.specs.views import View
@@ -111,7 +111,7 @@ class StreamFeed(ABC, Generic[T]):
     def __init__(self, numbers: Integers, seed: int, ranks: Ranks) -> None:
         self._numbers, self._device, self._plan = numbers, ranks.device, ranks.plan
         self.images = len(numbers)  # the number of images in an epoch
-        self._stream = Stream(self.images, seed)
+        self._stream = ShuffledEpochs(self.images, seed)
         self._ahead: LookAhead[T] | None = None
         self._looks_ahead = True
 
@@ -188,10 +188,10 @@ class Feed(StreamFeed[TrainingBatch]):
         self, spec: Pretrain | Finetune | Linear, views: tuple[View, ...], dataset: Dataset, ranks: Ranks
     ) -> None:
         split = spec.image_list
-        super().__init__(dataset.numbers(split), spec.seed, ranks)
+        super().__init__(dataset.image_numbers(split), spec.seed, ranks)
         self._spec, self._drawn, self._dataset, self._threads = spec, views, dataset, ranks.threads
-        self._indices, size = dataset.indices(split), spec.data.image_size
-        self._loader = Loader(dataset.beton(split), ranks.plan.microbatch, size, ranks.threads, ranks.device)
+        self._indices, size = dataset.positions(split), spec.data.image_size
+        self._loader = Loader(dataset.beton_path(split), ranks.plan.microbatch, size, ranks.threads, ranks.device)
 
     def close(self) -> None:
         self._loader.close()
@@ -202,28 +202,28 @@ class Feed(StreamFeed[TrainingBatch]):
             for _ in range(len(offsets) // self._own):
                 read = [next(batches) for _ in range(self._plan.groups_per_rank)]
                 images = torch.cat([batch.index for batch in read])
-                labels = torch.cat([labels_of(batch, self._dataset.facts.record) for batch in read])
+                labels = torch.cat([classifier_labels(batch, self._dataset.facts.record) for batch in read])
                 yield TrainingBatch([self._views(batch) for batch in read], images, labels)
 
     def _draws(
         self, epochs: Integers, part: range, index: Integers, height: Integers, width: Integers
-    ) -> tuple[Draws, ...]:
+    ) -> tuple[ViewParams, ...]:
         """Draw random augmentation parameters for each view of a batch.
 
         `part` says which elements of `epochs` belong to the images of the batch.
         """
         seed, epoch = self._spec.seed, epochs[part.start : part.stop]
         return tuple(
-            draw(view, seed=seed, epoch=epoch, index=index, view_number=number, height=height, width=width)
+            draw_view_params(view, seed=seed, epoch=epoch, index=index, view_number=number, height=height, width=width)
             for number, view in enumerate(self._drawn)
         )
 
     def _views(self, batch: Batch) -> tuple[Tensor, ...]:
         mean, std = self._dataset.mean, self._dataset.std
-        each = zip(batch.crops, batch.draws, strict=True)
+        each = zip(batch.crops, batch.view_params, strict=True)
         if self._spec.precision == "float64":  # the compiled CPU code supports only single precision
-            return tuple(augment.by_torch(crops, draws, mean, std, torch.float64) for crops, draws in each)
-        return tuple(augment.views(crops, draws, mean, std, self._threads) for crops, draws in each)
+            return tuple(augment.make_views_torch(crops, draws, mean, std, torch.float64) for crops, draws in each)
+        return tuple(augment.make_views(crops, draws, mean, std, self._threads) for crops, draws in each)
 
 
 def noise(shape: tuple[int, ...], seed: int, device: torch.device, dtype: torch.dtype) -> Tensor:
@@ -248,7 +248,7 @@ class SceneFeed(StreamFeed[T], Generic[Made, T]):
         collate: Callable[[list[Made], torch.device], T],
         ranks: Ranks,
     ) -> None:
-        self._scenes, self._make, self._collate = Scenes(dataset, split, ranks.threads), make, collate
+        self._scenes, self._make, self._collate = DenseLoader(dataset, split, ranks.threads), make, collate
         super().__init__(self._scenes.numbers, seed, ranks)
 
     def close(self) -> None:

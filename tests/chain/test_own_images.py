@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.data.raw_files.synthetic import jpeg, picture, put
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.tracking.runs_folder import Runs
 from tests.support.checkout import Checkout, edited
 
@@ -30,7 +30,10 @@ def test_every_evaluation_learns_own_classes(tmp_path: Path) -> None:
     with edited(checkout.root / "experiments" / "profiles" / "laptop.yaml") as profile:
         profile["linear"]["epochs"] = {"value": 40}
     for number in range(240):
-        put(checkout.elsewhere / "images" / f"class{number % 3}" / f"{number}.jpg", jpeg(picture(number % 3, number)))
+        write_file(
+            checkout.elsewhere / "images" / f"class{number % 3}" / f"{number}.jpg",
+            encode_jpeg(generate_picture(number % 3, number)),
+        )
     for command in ("prepare mine --imagefolder images", "run table5b --seeds 1"):
         done = checkout.harness(*command.split())
         assert done.returncode == 0, done.stdout + done.stderr

@@ -11,16 +11,16 @@ import torch
 from PIL import Image
 
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.random_params import Draws, centre
+from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
-from harness.data.loading.sampler import Stream
+from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.preparation.catalogue import READERS, find_reader
-from harness.data.preparation.prepare import add_list, prepare
-from harness.data.preparation.verify import check
-from harness.data.storage.dataset_names import facts_of
+from harness.data.preparation.prepare import add_image_list, prepare_dataset
+from harness.data.preparation.verify import verify_dataset
+from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.data.storage.source import SPLITS, Source
-from harness.data.storage.source import Image as Stored
+from harness.data.storage.source import SPLITS, SourceDataset
+from harness.data.storage.source import SourceImage as Stored
 from harness.specs.datasets import STAND_IN
 
 SIZE = 48
@@ -31,9 +31,9 @@ def silent(_text: str) -> None:
     """Accept a message without printing it."""
 
 
-def middle(_part: range, _index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[Draws]:
+def middle(_part: range, _index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams]:
     """Return the parameters of the evaluation view, a central crop."""
-    return (centre(height, width),)
+    return (centre_crop_params(height, width),)
 
 
 def decoded(image: Stored) -> torch.Tensor:
@@ -46,28 +46,28 @@ def decoded(image: Stored) -> torch.Tensor:
 @pytest.mark.parametrize("name", NAMES)
 def test_from_the_original_files_to_an_epoch(name: str, tmp_path: Path) -> None:
     """Check that the prepared dataset has the splits, labels, targets and images of the original files."""
-    reader, facts = find_reader(name), facts_of(name)
+    reader, facts = find_reader(name), dataset_facts(name)
     official = tmp_path / "official"
     official.mkdir()
     reader.write_stand_in(official, facts)
     source = reader.read(official, facts)
-    prepare(name, tmp_path, silent)  # `prepare` generates the same original files again
-    assert check(name, tmp_path, lambda _done, _total: None) == []
+    prepare_dataset(name, tmp_path, silent)  # `prepare_dataset` generates the same original files again
+    assert verify_dataset(name, tmp_path, lambda _done, _total: None) == []
     dataset = open_dataset(name, tmp_path)
     for split in SPLITS:
-        assert dataset.numbers(split).tolist() == source.splits[split].tolist()
-        assert len(dataset.indices(split)) == facts.images(split)
+        assert dataset.image_numbers(split).tolist() == source.splits[split].tolist()
+        assert len(dataset.positions(split)) == facts.images(split)
     assert list(dataset.manifest.classes) == list(source.classes)
     assert dataset.manifest.record == facts.record
     one_epoch(dataset, source)
 
 
-def one_epoch(dataset: Dataset, source: Source) -> None:
+def one_epoch(dataset: Dataset, source: SourceDataset) -> None:
     """Check that an epoch has every training image exactly once, with its own label, target and pixels."""
-    indices = dataset.indices("train")
-    order = indices[Stream(len(indices), seed=0).locate(np.arange(len(indices)))[1]]
+    indices = dataset.positions("train")
+    order = indices[ShuffledEpochs(len(indices), seed=0).locate(np.arange(len(indices)))[1]]
     seen = []
-    with Loader(dataset.beton("train"), 16, SIZE) as loader:
+    with Loader(dataset.beton_path("train"), 16, SIZE) as loader:
         for batch in loader.batches(order, middle):
             numbers = batch.index.tolist()
             assert batch.label.tolist() == source.labels[numbers].tolist()
@@ -75,7 +75,7 @@ def one_epoch(dataset: Dataset, source: Source) -> None:
                 assert list(batch.targets) == [source.target(number) for number in numbers]
             owners = decoded(source.image(numbers[0]))
             height, width = (np.array([side]) for side in owners.shape[:2])
-            expected = crop_and_resize(owners[None], centre(height, width), SIZE)[0]
+            expected = crop_and_resize(owners[None], centre_crop_params(height, width), SIZE)[0]
             # the pixel values of two decoders differ by up to 1, and some images have been converted to JPEG
             assert (batch.crops[0][0].float() - expected.float()).abs().mean() < 3
             seen += numbers
@@ -91,13 +91,14 @@ def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, mon
     folders = {}
     for form, write in (("tree", imagenet.write_stand_in), ("shards", imagenet.write_stand_in_parquet)):
         monkeypatch.setattr(imagenet, "write_stand_in", write)
-        prepare(name, tmp_path / form, silent)
+        prepare_dataset(name, tmp_path / form, silent)
         folders[form] = open_dataset(name, tmp_path / form)
     tree, shards = folders["tree"], folders["shards"]
     assert tree.manifest.lists == shards.manifest.lists
     for split in ("train", "test"):
         kept = [
-            Loader(dataset.beton(split), 64, SIZE).batches(dataset.indices(split), middle) for dataset in (tree, shards)
+            Loader(dataset.beton_path(split), 64, SIZE).batches(dataset.positions(split), middle)
+            for dataset in (tree, shards)
         ]
         for a, b in zip(*kept, strict=True):
             assert torch.equal(a.pixels, b.pixels)
@@ -108,19 +109,19 @@ def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, mon
 def test_subsets_are_read_without_a_copy(tmp_path: Path) -> None:
     """Check that subsets of ImageNet can be read without copying the dataset's file."""
     name = "imagenet" + STAND_IN
-    prepare(name, tmp_path, silent)
+    prepare_dataset(name, tmp_path, silent)
     dataset = open_dataset(name, tmp_path)
     names = (dataset.folder / "names.txt").read_text().splitlines()
-    chosen = dataset.numbers("train")[[3, 40, 77]]
+    chosen = dataset.image_numbers("train")[[3, 40, 77]]
     (tmp_path / "1percent.txt").write_text("".join(f"{names[number]}\n" for number in chosen))
-    before = dataset.beton("train").stat()
-    add_list(name, tmp_path, "simclr-1", tmp_path / "1percent.txt", silent)
+    before = dataset.beton_path("train").stat()
+    add_image_list(name, tmp_path, "simclr-1", tmp_path / "1percent.txt", silent)
     dataset = open_dataset(name, tmp_path)
-    assert dataset.beton("train").stat() == before
-    with Loader(dataset.beton("simclr-1"), 2, SIZE) as loader:
+    assert dataset.beton_path("train").stat() == before
+    with Loader(dataset.beton_path("simclr-1"), 2, SIZE) as loader:
         read = [
-            number for batch in loader.batches(dataset.indices("simclr-1"), middle) for number in batch.index.tolist()
+            number for batch in loader.batches(dataset.positions("simclr-1"), middle) for number in batch.index.tolist()
         ]
     assert read == chosen.tolist()
-    assert len(dataset.indices("balanced-10")) == 12  # 10 % of 120 images
-    assert check(name, tmp_path, lambda _done, _total: None) == []
+    assert len(dataset.positions("balanced-10")) == 12  # 10 % of 120 images
+    assert verify_dataset(name, tmp_path, lambda _done, _total: None) == []

@@ -21,11 +21,11 @@ from harness.cli import main
 from harness.config.expand import expand
 from harness.core.errors import ConfigError, DataError
 from harness.data.loading.loader import Loader
-from harness.data.preparation.prepare import prepare_own
-from harness.data.preparation.verify import check
-from harness.data.raw_files.parquet import Rows
-from harness.data.raw_files.synthetic import jpeg, picture, png, put
-from harness.data.readers.own import read_own
+from harness.data.preparation.prepare import prepare_own_dataset
+from harness.data.preparation.verify import verify_dataset
+from harness.data.raw_files.parquet import ParquetImages
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, write_file
+from harness.data.readers.own import read_own_images
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
@@ -38,7 +38,9 @@ from tests.data.test_every_dataset import middle, silent
 
 CLASSES = ("daisy", "rose", "tulip")
 FILES = {
-    f"{name}/{number}.jpg": jpeg(picture(label, number)) for label, name in enumerate(CLASSES) for number in range(20)
+    f"{name}/{number}.jpg": encode_jpeg(generate_picture(label, number))
+    for label, name in enumerate(CLASSES)
+    for number in range(20)
 }
 
 
@@ -55,7 +57,7 @@ def _only_public_datasets() -> Iterator[None]:
 def folder(tmp_path: Path) -> Path:
     """Return a folder with 20 images for each of three classes."""
     for name, content in FILES.items():
-        put(tmp_path / "images" / name, content)
+        write_file(tmp_path / "images" / name, content)
     return tmp_path / "images"
 
 
@@ -72,7 +74,7 @@ def splits_by_content(dataset: Dataset) -> dict[str, set[tuple[bytes, str]]]:
     """Return for each split the bytes and the class of all images."""
     found = {}
     for split in SPLITS:
-        beton, indices = Beton(dataset.beton(split)), dataset.indices(split)
+        beton, indices = Beton(dataset.beton_path(split)), dataset.positions(split)
         classes = [dataset.manifest.classes[label] for label in beton.labels[indices]]
         found[split] = {(beton.image(at).tobytes(), name) for at, name in zip(indices, classes, strict=True)}
     return found
@@ -85,24 +87,24 @@ def by_hash(name: str) -> str:
 
 def test_from_a_folder_to_an_epoch(folder: Path, tmp_path: Path) -> None:
     """Check that images keep their bytes and classes, that their hashes determine the splits, and that batches load."""
-    prepare_own("mine", tmp_path, silent, folder)
-    assert check("mine", tmp_path, lambda _done, _total: None) == []
+    prepare_own_dataset("mine", tmp_path, silent, folder)
+    assert verify_dataset("mine", tmp_path, lambda _done, _total: None) == []
     dataset = open_dataset("mine", tmp_path)
     expected = {split: {(FILES[one], one.split("/")[0]) for one in FILES if by_hash(one) == split} for split in SPLITS}
     assert splits_by_content(dataset) == expected
-    indices = dataset.indices("train")
-    with Loader(dataset.beton("train"), 8, 32) as loader:
+    indices = dataset.positions("train")
+    with Loader(dataset.beton_path("train"), 8, 32) as loader:
         labels = [label for batch in loader.batches(indices, middle) for label in batch.label.tolist()]
     assert np.bincount(labels).tolist() == dataset.manifest.class_counts["train"]
 
 
 def test_the_same_images_as_torchvision(folder: Path) -> None:
     """Check that torchvision finds the same images and classes in a folder that also contains other files."""
-    put(folder / "rose/white.PNG", png(picture(1, 50)))
+    write_file(folder / "rose/white.PNG", encode_png(generate_picture(1, 50)))
     for other in ("notes.txt", "rose/notes.txt"):
-        put(folder / other, "no image")
+        write_file(folder / other, "no image")
     theirs = ImageFolder(folder)
-    source, _ = read_own(folder, silent)
+    source, _ = read_own_images(folder, silent)
     assert list(source.classes) == theirs.classes
     ours = {name: int(label) for name, label in zip(source.names, source.labels, strict=True)}
     assert ours == {str(Path(path).relative_to(folder)): label for path, label in theirs.samples}
@@ -119,7 +121,7 @@ def test_parquet_files_like_those_of_hugging_face(form: str, tmp_path: Path) -> 
         words = [name.split("/")[0] for name in names]
         labels = words if form == "text" else [CLASSES.index(word) for word in words]
         shard(tmp_path / f"data/{part}-00000-of-00001.parquet", images, labels, () if form == "text" else CLASSES)
-    prepare_own("beans", tmp_path, silent, [str(tmp_path / "data/*.parquet")])
+    prepare_own_dataset("beans", tmp_path, silent, [str(tmp_path / "data/*.parquet")])
     dataset = open_dataset("beans", tmp_path)
     assert splits_by_content(dataset) == {
         split: {(FILES[name], name.split("/")[0]) for name in names}
@@ -132,28 +134,31 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     names = sorted(FILES, key=lambda name: FILES[name])
     labels = [CLASSES.index(name.split("/")[0]) for name in names]
     file = shard(tmp_path / "mixed.parquet", [FILES[name] for name in names], labels, CLASSES)
-    prepare_own("a", tmp_path, silent, folder)
-    prepare_own("b", tmp_path, silent, [file])
+    prepare_own_dataset("a", tmp_path, silent, folder)
+    prepare_own_dataset("b", tmp_path, silent, [file])
     assert DATASETS["a"] == DATASETS["b"]
     a, b = (open_dataset(name, tmp_path).manifest for name in "ab")
     assert a.lists == b.lists  # splits and balanced subsets contain the same images, in the same order
     pixels = np.array(Image.open(io.BytesIO(FILES["rose/3.jpg"])))
-    put(folder / "rose/3.jpg", png(pixels))
-    changed = read_own(folder, silent)[1].identity()
+    write_file(folder / "rose/3.jpg", encode_png(pixels))
+    changed = read_own_images(folder, silent)[1].identity()
     pixels[0, 0, 0] ^= 1
-    put(folder / "rose/3.jpg", png(pixels))
-    assert len({str(one) for one in (changed, read_own(folder, silent)[1].identity(), DATASETS["a"].identity())}) == 3
+    write_file(folder / "rose/3.jpg", encode_png(pixels))
+    assert (
+        len({str(one) for one in (changed, read_own_images(folder, silent)[1].identity(), DATASETS["a"].identity())})
+        == 3
+    )
 
 
 def test_copies_never_leak_into_training(folder: Path, tmp_path: Path) -> None:
     """Check that an image of the test folder is left out of training, and that the user is told which one."""
     for part, number in (("train", 0), ("validation", 1), ("test", 2)):
         for label, name in enumerate(CLASSES):
-            put(tmp_path / "split" / part / name / "a.jpg", jpeg(picture(label, number)))
-            put(tmp_path / "split" / part / name / "b.jpg", jpeg(picture(label, 10 + number)))
+            write_file(tmp_path / "split" / part / name / "a.jpg", encode_jpeg(generate_picture(label, number)))
+            write_file(tmp_path / "split" / part / name / "b.jpg", encode_jpeg(generate_picture(label, 10 + number)))
     shutil.copy(tmp_path / "split/test/rose/a.jpg", tmp_path / "split/train/rose/c.jpg")
     said: list[str] = []
-    source, facts = read_own(tmp_path / "split", said.append)
+    source, facts = read_own_images(tmp_path / "split", said.append)
     assert (facts.train_images, facts.valid_images, facts.test_images) == (6, 6, 6)
     assert "train/rose/c.jpg" not in source.names
     assert any("such as train/rose/c.jpg and test/rose/a.jpg" in line for line in said)
@@ -162,15 +167,15 @@ def test_copies_never_leak_into_training(folder: Path, tmp_path: Path) -> None:
 def test_preparing_again(folder: Path, tmp_path: Path) -> None:
     """Check that the same images are recognised, and that nothing that exists is ever replaced by other images."""
     said: list[str] = []
-    prepare_own("mine", tmp_path, said.append, folder)
-    prepare_own("mine", tmp_path, said.append, folder)
+    prepare_own_dataset("mine", tmp_path, said.append, folder)
+    prepare_own_dataset("mine", tmp_path, said.append, folder)
     assert "already prepared" in said[-1]
     (folder / "rose/3.jpg").unlink()
     for name in ("mine", "images"):  # `images` is the folder with the user's original files
         with pytest.raises(
             DataError, match=r"exists already, and was not prepared from the same images; choose another"
         ):
-            prepare_own(name, tmp_path, silent, folder)
+            prepare_own_dataset(name, tmp_path, silent, folder)
     assert len(list(folder.glob("*/*.jpg"))) == len(FILES) - 1
 
 
@@ -178,7 +183,7 @@ def test_preparing_again(folder: Path, tmp_path: Path) -> None:
 def test_names_that_are_refused(name: str, folder: Path, tmp_path: Path) -> None:
     """Check that a dataset cannot have the name of a public dataset, or a name that is no simple folder name."""
     with pytest.raises(DataError, match=r"choose another name|cannot be named"):
-        prepare_own(name, tmp_path / "data", silent, folder)
+        prepare_own_dataset(name, tmp_path / "data", silent, folder)
 
 
 def _one_class(folder: Path) -> None:
@@ -189,8 +194,8 @@ def _one_class(folder: Path) -> None:
 def _flat(folder: Path) -> None:
     for name in CLASSES:
         shutil.rmtree(folder / name)
-    put(folder / "train/1.jpg", FILES["rose/1.jpg"])
-    put(folder / "test/1.jpg", FILES["rose/2.jpg"])
+    write_file(folder / "train/1.jpg", FILES["rose/1.jpg"])
+    write_file(folder / "test/1.jpg", FILES["rose/2.jpg"])
 
 
 def _mixed(folder: Path) -> None:
@@ -222,9 +227,12 @@ def _few(folder: Path) -> None:
         (_mixed, "has the folder daisy beside folders of splits; remove it, or rename it"),
         (_only_tested, "class 'rose' has no training image"),
         (_other_splits, "images/Testing contains no images; images must be in"),
-        (lambda folder: put(folder / "rose/3.jpg", b"text"), r"image rose/3.jpg .*is not an image.*--skip-broken"),
+        (
+            lambda folder: write_file(folder / "rose/3.jpg", b"text"),
+            r"image rose/3.jpg .*is not an image.*--skip-broken",
+        ),
         (shutil.rmtree, "images cannot be read .No such file"),
-        (lambda folder: put(folder / "rose/a\nb.jpg", b""), "characters that cannot be printed; rename"),
+        (lambda folder: write_file(folder / "rose/a\nb.jpg", b""), "characters that cannot be printed; rename"),
         (_few, "there are no test images; add images, or provide"),
     ],
 )
@@ -232,15 +240,15 @@ def test_folders_that_are_refused(spoil: Callable[[Path], object], words: str, f
     """Check that each problem of a folder is reported in one sentence, and that no dataset is written."""
     spoil(folder)
     with pytest.raises(DataError, match=words) as error:
-        prepare_own("mine", tmp_path, silent, folder)
+        prepare_own_dataset("mine", tmp_path, silent, folder)
     assert "\n" not in str(error.value)
     assert not (tmp_path / "mine").exists()
 
 
 def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
     """Check that `skip_broken` leaves out an image, and that the dataset can still be found and opened afterwards."""
-    put(folder / "rose/3.jpg", b"text")
-    prepare_own("mine", tmp_path, silent, folder, skip_broken=True)
+    write_file(folder / "rose/3.jpg", b"text")
+    prepare_own_dataset("mine", tmp_path, silent, folder, skip_broken=True)
     del DATASETS["mine"]
     find_own(tmp_path)
     assert sum(open_dataset("mine", tmp_path).manifest.counts.values()) == len(FILES) - 1
@@ -260,9 +268,9 @@ def test_parquet_files_that_are_refused(columns: dict[str, list[Any]], words: st
     """Check the errors for parquet files without usable images or labels, and for a pattern that no file matches."""
     pq.write_table(pa.table(columns), tmp_path / "train.parquet")
     with pytest.raises(DataError, match=words):
-        read_own([str(tmp_path / "*.parquet")], silent)
+        read_own_images([str(tmp_path / "*.parquet")], silent)
     with pytest.raises(DataError, match="there is no file"):
-        read_own([str(tmp_path / "*.arrow")], silent)
+        read_own_images([str(tmp_path / "*.arrow")], silent)
 
 
 @pytest.mark.parametrize("column", [b"label", b"bytes"])
@@ -272,7 +280,7 @@ def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path
     shard(file, [{"bytes": b"x"}], [0])
     file.write_bytes(file.read_bytes().replace(column, b"\x9f" + column[1:]))
     with pytest.raises(DataError, match=r"train\.parquet is damaged"):
-        read_own([str(file)], silent)
+        read_own_images([str(file)], silent)
 
 
 @pytest.mark.parametrize("claimed", [6, 8])
@@ -284,9 +292,9 @@ def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_pat
     for place in (place for place, byte in enumerate(whole) if byte == 2 * 7):  # parquet stores a count n as 2n
         file.write_bytes(whole[:place] + bytes([2 * claimed]) + whole[place + 1 :])
         try:
-            rows = Rows([file, file], 100, DataError)
+            rows = ParquetImages([file, file], 100, DataError)
             labels = [label for column in rows.columns for label in column.to_pylist()]
-            assert [rows.bytes(row)[0] for row in range(len(labels))] == labels
+            assert [rows.read_image(row)[0] for row in range(len(labels))] == labels
         except DataError:
             refused += 1
     assert refused > 0

@@ -10,7 +10,7 @@ import pytest
 
 from harness.config.expand import expand
 from harness.core.check_result import CheckResult, ok
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.doctor.datasets import check_datasets
 from harness.planning.cost_model import Scale
 from harness.planning.machines import machine_named
@@ -63,7 +63,7 @@ def test_tables_without_runs(here: Site) -> None:
 
 def test_a_truncated_file_is_detected(here: Site) -> None:
     """Check that a truncated file is detected by its size, without reading images."""
-    prepare("food101-stand-in", here.data, lambda _: None)
+    prepare_dataset("food101-stand-in", here.data, lambda _: None)
     (twin,) = {run.dataset for run in plan_of("3", "laptop", here).runs if run.dataset.startswith("food101")}
     assert twin == "food101-stand-in"
     whole = {one.name: one for one in found("3", "laptop", here)}["dataset food101-stand-in"]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.doctor.feeding import (
     MeasuredThroughput,
     RequiredThroughput,
@@ -74,9 +74,9 @@ def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., P
     """Check that the most demanding run sets the required reading speed, and that only prepared JPEG datasets count."""
     plan, site = planned(expand("5b", "laptop", seeds=1)), Site(home=tmp_path, data=tmp_path, tracking_uri="")
     assert required_throughput(plan, site) is None
-    prepare("digits", tmp_path, lambda _: None)
+    prepare_dataset("digits", tmp_path, lambda _: None)
     assert required_throughput(plan, site) is None, "raw images are kept in memory and need no decoding"
-    prepare("places365-stand-in", tmp_path, lambda _: None)
+    prepare_dataset("places365-stand-in", tmp_path, lambda _: None)
     wanted = required_throughput(planned(expand("13", "laptop", seeds=1)), site)
     assert wanted is not None
     assert (Path(wanted.file), wanted.image_size) == (tmp_path / "places365-stand-in" / "train.beton", 16)
@@ -87,7 +87,7 @@ def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., P
 
 def test_storage_and_decoding_are_measured(tmp_path: Path) -> None:
     """Check that the speeds of storage and decoding are measured on real files, and only if there are GPUs."""
-    prepare("pets-stand-in", tmp_path, lambda _: None)
+    prepare_dataset("pets-stand-in", tmp_path, lambda _: None)
     wanted = RequiredThroughput(
         dataset="pets-stand-in", file=str(tmp_path / "pets-stand-in" / "train.beton"), image_size=32, images_s=1.0
     )

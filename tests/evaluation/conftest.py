@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.linear import Linear
 
@@ -22,12 +22,12 @@ def spec() -> Linear:
 @pytest.fixture(scope="session")
 def voc(data: Path) -> Dataset:
     """Return a small generated dataset in place of VOC 2007: images have several classes, some marked as difficult."""
-    prepare("voc2007-stand-in", data, lambda _: None)
+    prepare_dataset("voc2007-stand-in", data, lambda _: None)
     return open_dataset("voc2007-stand-in", data)
 
 
 @pytest.fixture(scope="session")
 def pets(data: Path) -> Dataset:
     """Return a small generated dataset in place of Oxford Pets, which is scored by the mean accuracy per class."""
-    prepare("pets-stand-in", data, lambda _: None)
+    prepare_dataset("pets-stand-in", data, lambda _: None)
     return open_dataset("pets-stand-in", data)

@@ -14,9 +14,9 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.data.loading.dense_loader import Scenes
-from harness.data.loading.depth_frames import CentralFrame, Frames
-from harness.data.preparation.prepare import prepare
+from harness.data.loading.dense_loader import DenseLoader
+from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_depth
@@ -40,7 +40,7 @@ STAND_IN = "nyu-depth-stand-in"
 @pytest.fixture(scope="module")
 def nyu(data: Path) -> Dataset:
     """Return the generated stand-in for NYU Depth: 30 training and 10 test frames, in which near pixels are bright."""
-    prepare(STAND_IN, data, lambda _: None)
+    prepare_dataset(STAND_IN, data, lambda _: None)
     return open_dataset(STAND_IN, data)
 
 
@@ -106,7 +106,7 @@ def test_first_updates_equal_plain_torch(nyu: Dataset, spec: Depth) -> None:
     for step, batch in zip(range(3), task.feed(0), strict=False):
         batch.depths[0, :9] = 0
         optimizer.zero_grad()
-        loss = plain_loss(network(batch.images(nyu.mean, nyu.std, torch.float64)), batch.depths.double())
+        loss = plain_loss(network(batch.normalized_images(nyu.mean, nyu.std, torch.float64)), batch.depths.double())
         loss.backward()
         optimizer.step()
         commit([network])
@@ -132,8 +132,8 @@ def errors(said: list[np.ndarray], truth: list[np.ndarray]) -> dict[str, float]:
 
 def centres(nyu: Dataset, spec: Depth, split: str) -> list[np.ndarray]:
     """Return the depths of a split, cropped like the images that a network gets."""
-    scenes = Scenes(nyu, split, 1)
-    (found,) = scenes.batches(np.arange(len(scenes)), 100, CentralFrame(spec.frame, spec.crop))
+    scenes = DenseLoader(nyu, split, 1)
+    (found,) = scenes.batches(np.arange(len(scenes)), 100, DepthTestTransform(spec.frame, spec.crop))
     scenes.close()
     return [one.depth.numpy() for one in found]
 
@@ -165,11 +165,11 @@ def test_the_score_of_the_test_split(nyu: Dataset, task: DepthTraining, tmp_path
     """
     run(task, tmp_path)
     scores = task.score(Seal(tmp_path))
-    file, network = Beton(nyu.beton("test")), task.network.eval()
-    scenes = Scenes(nyu, "test", 1)
+    file, network = Beton(nyu.beton_path("test")), task.network.eval()
+    scenes = DenseLoader(nyu, "test", 1)
     said, truth = [], []
-    (frames,) = scenes.batches(np.arange(10), 10, CentralFrame(task.spec.frame, task.spec.crop))
-    for frame, position in zip(frames, nyu.indices("test"), strict=True):
+    (frames,) = scenes.batches(np.arange(10), 10, DepthTestTransform(task.spec.frame, task.spec.crop))
+    for frame, position in zip(frames, nyu.positions("test"), strict=True):
         x = frame.pixels.permute(2, 0, 1)[None] / 255
         x = (x - torch.tensor(nyu.mean).view(3, 1, 1)) / torch.tensor(nyu.std).view(3, 1, 1)
         with torch.no_grad():
@@ -191,7 +191,7 @@ def test_training_uses_only_its_split(nyu: Dataset, spec: Depth) -> None:
     for split, frames in (("train", 24), ("train+valid", 30)):
         task = begun(replace(spec, data=replace(spec.data, train=split), steps=8), nyu)
         seen = {int(number) for batch in task.feed(0) for number in batch.numbers}
-        assert seen == set(nyu.numbers(split).tolist())
+        assert seen == set(nyu.image_numbers(split).tolist())
         assert len(seen) == frames
         task.close()
 
@@ -228,7 +228,7 @@ def test_the_width_of_the_decoder() -> None:
 def shared(spec: Depth, nyu: Dataset, folder: Path) -> dict[str, Any]:
     """Return the state after two updates on this rank, and the test scores."""
 
-    def gaps(batch: Frames) -> None:
+    def gaps(batch: DepthBatch) -> None:
         batch.depths[batch.numbers % 3 == 0] = 0  # the two ranks get different numbers of measured depths
 
     return updated(begun(spec, nyu), lambda task: on_the_test(task, folder), gaps)

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torchvision.io import ImageReadMode, decode_jpeg
 
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_boxes
@@ -40,7 +40,7 @@ NAME = "voc2007-boxes-stand-in"
 @pytest.fixture(scope="module")
 def scenes(data: Path) -> Dataset:
     """Return the generated stand-in for VOC 2007 with boxes: 150 training and 50 test images."""
-    prepare(NAME, data, lambda _: None)
+    prepare_dataset(NAME, data, lambda _: None)
     return open_dataset(NAME, data)
 
 
@@ -151,8 +151,8 @@ def test_images_are_only_resized(spec: Detection, scenes: Dataset) -> None:
     """
     examples = seen(replace(spec, steps=150), scenes)
     numbers = [example.number for example in examples]
-    assert sorted(numbers[:150]) == sorted(numbers[150:]) == sorted(scenes.numbers("train+valid").tolist())
-    file = Beton(scenes.beton("train"))
+    assert sorted(numbers[:150]) == sorted(numbers[150:]) == sorted(scenes.image_numbers("train+valid").tolist())
+    file = Beton(scenes.beton_path("train"))
     difficult = 0
     for example in examples[:20]:
         at = int(np.searchsorted(file.indices, example.number))
@@ -209,10 +209,10 @@ def test_a_nan_loss_ends_the_training(task: DetectionTraining) -> None:
 
 def truths(scenes: Dataset) -> list[tuple[tuple[int, ...], Tensor]]:
     """Return the shape (3, height, width) and the objects of each test image."""
-    file = Beton(scenes.beton("test"))
+    file = Beton(scenes.beton_path("test"))
     return [
         ((3, int(file.heights[at]), int(file.widths[at])), torch.from_numpy(decode_boxes(file.target(at))))
-        for at in scenes.indices("test").tolist()
+        for at in scenes.positions("test").tolist()
     ]
 
 
@@ -240,7 +240,7 @@ def constant(scenes: Dataset, tally: BoxTally) -> float:
 
     This box is the mean of all training boxes, relative to the size of the image.
     """
-    file, share = Beton(scenes.beton("train")), []
+    file, share = Beton(scenes.beton_path("train")), []
     for at in range(len(file)):
         objects, (height, width) = decode_boxes(file.target(at))[:, :4], (file.heights[at], file.widths[at])
         share.append(objects / np.array([width, height, width, height]))
@@ -254,7 +254,7 @@ def constant(scenes: Dataset, tally: BoxTally) -> float:
 def calibrated(scenes: Dataset) -> ResNet:
     """Return a random encoder whose batch norms have the statistics of some images, as after a pretraining."""
     torch.manual_seed(0)
-    encoder, file = ResNet("resnet_tiny"), Beton(scenes.beton("train"))
+    encoder, file = ResNet("resnet_tiny"), Beton(scenes.beton_path("train"))
     images = [decode_jpeg(torch.from_numpy(file.image(at).copy()), mode=ImageReadMode.RGB) for at in range(32)]
     views = torch.stack([normalised(image[:, :60, :60].permute(1, 2, 0), scenes).float() for image in images])
     set_momentum(encoder, 1.0)

@@ -16,8 +16,8 @@ from torch import Tensor
 
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.random_params import unchanged
-from harness.data.preparation.prepare import prepare
+from harness.data.augmentation.random_params import crop_only_params
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_labels
@@ -69,12 +69,14 @@ def kept(made: FeatureStore, split: str) -> room.Features:
 
 def written_out(digits: Dataset, split: str, net: ResNet, size: int) -> tuple[Tensor, np.ndarray]:
     """Return features and labels of a split of the digits dataset, computed without the data loader."""
-    beton, indices = Beton(digits.beton(split)), digits.indices(split)
+    beton, indices = Beton(digits.beton_path(split)), digits.positions(split)
     pixels = torch.from_numpy(beton.pixels(indices))
     zero, side = (np.full(len(indices), each) for each in (0, pixels.shape[1]))
-    whole = unchanged(zero, zero, side, side)
+    whole = crop_only_params(zero, zero, side, side)
     with torch.no_grad():
-        values = net.eval()(augment.by_torch(crop_and_resize(pixels, whole, size), whole, digits.mean, digits.std))
+        values = net.eval()(
+            augment.make_views_torch(crop_and_resize(pixels, whole, size), whole, digits.mean, digits.std)
+        )
     return values, beton.labels[indices]
 
 
@@ -94,8 +96,8 @@ def test_features_are_in_the_order_of_the_images(digits: Dataset, tmp_path: Path
 def test_features_have_the_flags_of_their_images(voc: Dataset, tmp_path: Path) -> None:
     """Check that the stored features of VOC 2007 come with the labels of their images, in the same order."""
     found = kept(store(tmp_path, Counted(), voc), "test")
-    beton = Beton(voc.beton("test"))
-    flags = np.stack([decode_labels(beton.target(int(position))) for position in voc.indices("test")])
+    beton = Beton(voc.beton_path("test"))
+    flags = np.stack([decode_labels(beton.target(int(position))) for position in voc.positions("test")])
     np.testing.assert_array_equal(found.labels, flags)
     assert found.labels.dtype == torch.int8
 
@@ -146,7 +148,7 @@ def test_changed_input_gives_new_features(
     elif what == "preprocessing":
         monkeypatch.setattr(room, "PREPROCESSING", room.PREPROCESSING + 1)
     store(tmp_path, counted, dataset, size).keep(split)
-    assert counted.images == len(digits.indices(split))
+    assert counted.images == len(digits.positions(split))
     assert len(list(tmp_path.iterdir())) == 2
     assert before.exists()
 
@@ -223,9 +225,9 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
 
 def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
     """Check that images that are not square are cropped to the largest central square."""
-    prepare("flowers-stand-in", data, lambda _: None)
+    prepare_dataset("flowers-stand-in", data, lambda _: None)
     flowers = open_dataset("flowers-stand-in", data)
-    beton, indices = Beton(flowers.beton("valid")), flowers.indices("valid")
+    beton, indices = Beton(flowers.beton_path("valid")), flowers.positions("valid")
     heights, widths = beton.heights[indices], beton.widths[indices]
     assert (heights != widths).any()
     drawn = room._centre(range(0), indices, heights, widths)[0]

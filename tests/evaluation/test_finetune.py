@@ -20,9 +20,9 @@ from sklearn.metrics import accuracy_score, balanced_accuracy_score, precision_r
 from harness.config.expand import expand
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import Draws, centre
+from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
-from harness.data.preparation.prepare import add_list
+from harness.data.preparation.prepare import add_image_list
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
@@ -140,7 +140,7 @@ def test_each_class_of_voc_2007_is_a_binary_problem(spec: Finetune, voc: Dataset
     """Check the loss for VOC 2007, where each class is a binary problem, and that images are read with their labels."""
     task = begun(transfer(spec, "voc2007-stand-in", precision="float64"), voc)
     batch = next(task.feed(0))
-    file, stored = Beton(voc.beton("train")), voc.numbers("train+valid")
+    file, stored = Beton(voc.beton_path("train")), voc.image_numbers("train+valid")
     flags = [decode_labels(file.target(int(np.searchsorted(stored, number)))) for number in batch.images.tolist()]
     assert np.array_equal(batch.labels.numpy(), np.stack(flags))
     assert {DIFFICULT, PRESENT, ABSENT} == set(batch.labels.unique().tolist())
@@ -160,20 +160,22 @@ def test_each_class_of_voc_2007_is_a_binary_problem(spec: Finetune, voc: Dataset
 def held_out_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
     """Return the logits for the centre crops of the held-out images, in their order."""
 
-    def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[Draws]:
-        return (centre(height, width),)
+    def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[ViewParams]:
+        return (centre_crop_params(height, width),)
 
-    with Loader(dataset.beton("valid"), 1000, task.spec.data.image_size) as loader:
-        (batch,) = loader.batches(dataset.indices("valid"), middle)
+    with Loader(dataset.beton_path("valid"), 1000, task.spec.data.image_size) as loader:
+        (batch,) = loader.batches(dataset.positions("valid"), middle)
     with torch.no_grad():
-        return task.network.eval()(augment.by_torch(batch.crops[0], batch.draws[0], dataset.mean, dataset.std))
+        return task.network.eval()(
+            augment.make_views_torch(batch.crops[0], batch.view_params[0], dataset.mean, dataset.std)
+        )
 
 
 def test_held_out_mean_accuracy_per_class(spec: Finetune, pets: Dataset, tmp_path: Path) -> None:
     """Check the mean per-class accuracy on held-out images, which selects the best network for some datasets."""
     task = begun(transfer(spec, "pets-stand-in"), pets)
     run(task, tmp_path)
-    labels = Beton(pets.beton("valid")).labels[pets.indices("valid")]
+    labels = Beton(pets.beton_path("valid")).labels[pets.positions("valid")]
     expected = 100 * balanced_accuracy_score(labels, held_out_logits(task, pets).argmax(1))
     assert task.results() == {"finetune.valid.mean_per_class": pytest.approx(expected)}
     task.close()
@@ -185,8 +187,8 @@ def test_held_out_average_precision(spec: Finetune, voc: Dataset, tmp_path: Path
     told = run(task, tmp_path)
     losses = [told.reports[step]["finetune.loss"] for step in range(1, 21)]
     assert np.mean(losses[10:]) < np.mean(losses[:5]), "the loss must fall"
-    file, logits = Beton(voc.beton("valid")), held_out_logits(task, voc).double()
-    flags = np.stack([decode_labels(file.target(int(position))) for position in voc.indices("valid")])
+    file, logits = Beton(voc.beton_path("valid")), held_out_logits(task, voc).double()
+    flags = np.stack([decode_labels(file.target(int(position))) for position in voc.positions("valid")])
     found = []
     for own, scores in zip(flags.T, logits.numpy().T, strict=True):
         # The last point of scikit-learn's precision-recall curve does not belong to an image.
@@ -199,7 +201,7 @@ def test_held_out_average_precision(spec: Finetune, voc: Dataset, tmp_path: Path
 
 def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dataset) -> None:
     """Check that training on 10 % of the labelled images reads only the images of the list `balanced-10`."""
-    listed = set(digits.numbers("balanced-10").tolist())
+    listed = set(digits.image_numbers("balanced-10").tolist())
     assert len(listed) == 110
     seen = {int(number) for batch in task.feed(0) for number in batch.images}
     assert seen <= listed
@@ -218,7 +220,7 @@ def test_the_held_out_accuracy(task: Finetuning, digits: Dataset, tmp_path: Path
     task.save_network(tmp_path / "network.safetensors")
     again = begun(task.spec, digits)
     again.network.load_state_dict(load_file(tmp_path / "network.safetensors"))
-    labels = Beton(digits.beton("valid")).labels[digits.indices("valid")]
+    labels = Beton(digits.beton_path("valid")).labels[digits.positions("valid")]
     named = held_out_logits(again, digits).argmax(1)
     assert results == {held_out(task.spec): pytest.approx(100 * accuracy_score(labels, named))}
 
@@ -248,8 +250,8 @@ def test_a_candidate_near_chance_level_ends_early(spec: Finetune, digits: Datase
 
 def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
     """Check that the chance level on VOC 2007 is the share of positive labels, without those marked as difficult."""
-    file, counted = Beton(voc.beton("valid")), []
-    for position in voc.indices("valid").tolist():
+    file, counted = Beton(voc.beton_path("valid")), []
+    for position in voc.positions("valid").tolist():
         counted += [flag for flag in decode_labels(file.target(position)).tolist() if flag != 0]
     assert chance(voc, "valid") == pytest.approx(100 * counted.count(1) / len(counted))
     assert 0 < chance(voc, "valid") < 60
@@ -270,7 +272,7 @@ def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset
         names = (digits.folder / "names.txt").read_text().splitlines()
         file = tmp_path / "own.txt"
         file.write_text("\n".join(names[number] for number in numbers))
-        add_list("digits", tmp_path, "own-10", file, lambda _: None)
+        add_image_list("digits", tmp_path, "own-10", file, lambda _: None)
         return open_dataset("digits", tmp_path)
 
     return make
@@ -278,7 +280,7 @@ def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset
 
 def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callable[[Iterable[int]], Dataset]) -> None:
     """Check that a training list without images of some classes is refused, and that the error names these classes."""
-    stored = Beton(digits.beton("train"))
+    stored = Beton(digits.beton_path("train"))
     own = listed(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
     with pytest.raises(DataError, match=r"the list own-10 has no image of 4 of the 10 classes \(5, 7, 8, \.\.\.\)"):
         check_classes(own, "own-10")
@@ -319,7 +321,7 @@ def test_held_out_images_in_the_training_list_are_not_scored(
     digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
 ) -> None:
     """Check that held-out images are not scored if the training list contains them, as SimCLR's lists do."""
-    own = listed([*digits.numbers("balanced-1"), *digits.numbers("valid")[:150]])
+    own = listed([*digits.image_numbers("balanced-1"), *digits.image_numbers("valid")[:150]])
     assert scored(own) == 50
 
 
@@ -328,7 +330,7 @@ def test_a_list_with_all_held_out_images_is_refused(
 ) -> None:
     """Check that a training list that contains all held-out images is refused."""
     with pytest.raises(DataError, match="every image of valid is in own-10 too; none is left to score"):
-        scored(listed(digits.numbers("valid")))
+        scored(listed(digits.image_numbers("valid")))
 
 
 def shared(spec: Finetune, digits: Dataset, _folder: Path) -> dict[str, Any]:
@@ -345,8 +347,8 @@ def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: Finetune,
 
 def test_changed_labels_are_noticed(voc: Dataset, tmp_path: Path) -> None:
     """Check that the chance level is not computed from labels in which a bit has changed."""
-    content = bytearray(voc.beton("valid").read_bytes())
-    content[Beton(voc.beton("valid"))._target_starts[voc.indices("valid")[0]]] ^= 1
+    content = bytearray(voc.beton_path("valid").read_bytes())
+    content[Beton(voc.beton_path("valid"))._target_starts[voc.positions("valid")[0]]] ^= 1
     (tmp_path / "train.beton").write_bytes(content)
     with pytest.raises(DataError, match="have changed since they were written"):
-        chance(replace(voc, nearest=lambda _: tmp_path / "train.beton"), "valid")
+        chance(replace(voc, local_copy=lambda _: tmp_path / "train.beton"), "valid")

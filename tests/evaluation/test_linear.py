@@ -21,8 +21,8 @@ from torch import Tensor, nn
 from harness.config.expand import expand
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.random_params import draw
-from harness.data.loading.sampler import Stream
+from harness.data.augmentation.random_params import draw_view_params
+from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import scorer
@@ -164,9 +164,9 @@ def test_heads_reach_the_accuracy_of_logistic_regression(spec: Linear, digits: D
     task = begun(replace(spec, epochs=80), digits)
     task.close()
     pixels, labels = load_digits(return_X_y=True)
-    parts = {split: digits.numbers(split) for split in ("train", "valid", "test")}
+    parts = {split: digits.image_numbers(split) for split in ("train", "valid", "test")}
     features, truth = torch.from_numpy(pixels / 16).float(), torch.from_numpy(labels)
-    stream = Stream(len(parts["train"]), seed=0)
+    stream = ShuffledEpochs(len(parts["train"]), seed=0)
     for step in range(task.total):
         rows = parts["train"][stream.locate(np.arange(128 * step, 128 * (step + 1)))[1]]
         task.update(step, (features[rows], truth[rows]))
@@ -208,15 +208,15 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     view = replace(pretraining, crop_area=spec.data.crop_area, flip=spec.data.flip)
     if not changed:
         view = replace(view, jitter=0.0, grayscale=0.0, blur=0.0, solarize=0.0)
-    indices, beton = digits.indices("train"), Beton(digits.beton("train"))
-    epoch, offsets = Stream(len(indices), spec.seed).locate(np.arange(spec.batch))
+    indices, beton = digits.positions("train"), Beton(digits.beton_path("train"))
+    epoch, offsets = ShuffledEpochs(len(indices), spec.seed).locate(np.arange(spec.batch))
     chosen = indices[offsets]
     pixels = torch.from_numpy(beton.pixels(chosen))
     sides = {name: np.full(spec.batch, side) for name, side in zip(("height", "width"), pixels.shape[1:3], strict=True)}
-    draws = draw(view, seed=spec.seed, epoch=epoch, index=chosen, view_number=0, **sides)
+    draws = draw_view_params(view, seed=spec.seed, epoch=epoch, index=chosen, view_number=0, **sides)
     assert bool(draws.jitter.any()) == changed
     crops = crop_and_resize(pixels, draws, spec.data.image_size)
-    views = augment.views(crops, draws, digits.mean, digits.std)
+    views = augment.make_views(crops, draws, digits.mean, digits.std)
     assert torch.equal(labels, torch.from_numpy(beton.labels[chosen]))
     torch.testing.assert_close(features, frozen(encoder().eval(), views, "float32"), rtol=1e-5, atol=1e-5)
 

@@ -15,7 +15,7 @@ from sklearn.linear_model import LogisticRegression
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
@@ -212,7 +212,7 @@ def without(dataset: Dataset, split: str, label: int, monkeypatch: pytest.Monkey
 @pytest.fixture
 def flowers(data: Path) -> Dataset:
     """Return a dataset whose metric is the mean per-class accuracy."""
-    prepare("flowers-stand-in", data, lambda _: None)
+    prepare_dataset("flowers-stand-in", data, lambda _: None)
     return open_dataset("flowers-stand-in", data)
 
 

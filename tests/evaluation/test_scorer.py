@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from sklearn.metrics import balanced_accuracy_score, top_k_accuracy_score
 from torch import Tensor
 
-from harness.data.loading.batch import Batch, Drawer
+from harness.data.loading.batch import Batch, DrawViewParams
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import ABSENT, PRESENT, decode_labels
@@ -38,7 +38,7 @@ def test_accuracies_equal_scikit_learns(split: str, digits: Dataset) -> None:
         return seen[-1]
 
     found = Scorer(digits, 16, Ranks.split(1)).scores(split, 2, logits)
-    truth = Beton(digits.beton(split)).labels[digits.indices(split)]
+    truth = Beton(digits.beton_path(split)).labels[digits.positions(split)]
     assert len(seen) == -(-len(truth) // 256)
     for scores, each in zip(found, torch.cat(seen, dim=1).numpy(), strict=True):
         expected = [100 * top_k_accuracy_score(truth, each, k=k, labels=np.arange(10)) for k in (1, 5)]
@@ -100,7 +100,7 @@ class Part:
 
     def indices(self, split: str) -> np.ndarray:
         """Return the positions of the first images only."""
-        return self.whole.indices(split)[: self.images]
+        return self.whole.positions(split)[: self.images]
 
 
 @settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
@@ -112,7 +112,7 @@ def test_every_image_counts_once_for_any_number_of_ranks(
     read: list[int] = []
 
     class Spy(scorer.Loader):
-        def batches(self, order: np.ndarray, drawer: Drawer) -> Iterator[Batch]:
+        def batches(self, order: np.ndarray, drawer: DrawViewParams) -> Iterator[Batch]:
             read.extend(order.tolist())
             return super().batches(order, drawer)
 
@@ -126,7 +126,7 @@ def test_every_image_counts_once_for_any_number_of_ranks(
     alone = scored(Ranks.split(1))
     monkeypatch.setattr(scorer, "Loader", Spy)
     found = together(world, scored)
-    assert sorted(read) == sorted(2 * part.indices("test").tolist())
+    assert sorted(read) == sorted(2 * part.positions("test").tolist())
     for each in found:
         assert each[0] == pytest.approx(alone[0], rel=1e-12)
 
@@ -145,8 +145,8 @@ def test_average_precision_ranks_the_images_of_all_ranks(voc: Dataset) -> None:
         return Scorer(voc, 16, ranks).scores("test", 1, logits)
 
     alone = scored(Ranks.split(1))
-    stored = Beton(voc.beton("test"))
-    flags = np.stack([decode_labels(stored.target(int(position))) for position in voc.indices("test")])
+    stored = Beton(voc.beton_path("test"))
+    flags = np.stack([decode_labels(stored.target(int(position))) for position in voc.positions("test")])
     assert {PRESENT, ABSENT} <= set(flags.flatten())
     (all_said,) = torch.cat(said, dim=1)
     assert alone == [{"map11": classification.map11(all_said, torch.from_numpy(flags))}]

@@ -14,10 +14,10 @@ import torch
 import torch.nn.functional as F
 from sklearn.metrics import jaccard_score
 
-from harness.data.loading.dense_loader import Scenes
-from harness.data.loading.segmentation_crops import CentralCrop, MaskCrops
-from harness.data.loading.torch_reader import decoded
-from harness.data.preparation.prepare import prepare
+from harness.data.loading.dense_loader import DenseLoader
+from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform
+from harness.data.loading.torch_reader import decode_image
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import VOID, decode_mask
@@ -55,7 +55,7 @@ SPEC = Segmentation(
 @pytest.fixture(scope="module")
 def voc2012(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
     directory = tmp_path_factory.mktemp("voc2012")
-    prepare(NAME, directory, lambda _: None)
+    prepare_dataset(NAME, directory, lambda _: None)
     return open_dataset(NAME, directory)
 
 
@@ -85,7 +85,7 @@ def test_first_updates_equal_plain_torch(voc2012: Dataset) -> None:
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
     optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
     for (step, batch), rate in zip(enumerate(task.feed(0)), (0.1, 0.1, 0.01, 0.01, 0.001), strict=False):
-        images = batch.images(voc2012.mean, voc2012.std, torch.float64)
+        images = batch.normalized_images(voc2012.mean, voc2012.std, torch.float64)
         optimizer.zero_grad()
         said = network(images)
         loss = F.cross_entropy(said, batch.masks.long(), ignore_index=VOID)
@@ -114,13 +114,15 @@ def test_the_held_out_score(task: SegmentationTraining, voc2012: Dataset, tmp_pa
     results = task.results()
     assert task.network.training
     assert all(torch.equal(value, before[name]) for name, value in task.network.state_dict().items())
-    file, said, true = Beton(voc2012.beton("valid")), [], []
+    file, said, true = Beton(voc2012.beton_path("valid")), [], []
     task.network.eval()
-    for position in voc2012.indices("valid").tolist():
-        pixels, mask = decoded(file, position), decode_mask(file.target(position))
-        crop = CentralCrop(SPEC.crop)(0, 0, pixels, file.target(position))
+    for position in voc2012.positions("valid").tolist():
+        pixels, mask = decode_image(file, position), decode_mask(file.target(position))
+        crop = SegmentationTestTransform(SPEC.crop)(0, 0, pixels, file.target(position))
         with torch.no_grad():
-            logits = task.network(MaskCrops.of([crop], CPU).images(voc2012.mean, voc2012.std, torch.float32))
+            logits = task.network(
+                MaskBatch.stack([crop], CPU).normalized_images(voc2012.mean, voc2012.std, torch.float32)
+            )
         top, left = ((side - SPEC.crop) // 2 for side in mask.shape)
         own = mask[top : top + SPEC.crop, left : left + SPEC.crop]
         said.append(logits[0].argmax(0).numpy()[own != VOID])
@@ -142,8 +144,8 @@ def test_it_learns(voc2012: Dataset) -> None:
     learning.close()
     assert np.mean(losses[-20:]) < 0.9 * np.mean(losses[:20])
     shown = np.zeros(voc2012.classes)
-    scenes = Scenes(voc2012, "test", 1)
-    for batch in scenes.batches(np.arange(len(scenes)), 10, CentralCrop(41)):
+    scenes = DenseLoader(voc2012, "test", 1)
+    for batch in scenes.batches(np.arange(len(scenes)), 10, SegmentationTestTransform(41)):
         shown += np.bincount(torch.stack([crop.mask for crop in batch]).flatten(), minlength=256)[: len(shown)]
     scenes.close()
     constant = 100 * shown[0] / shown.sum() / len(shown)

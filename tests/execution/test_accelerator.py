@@ -13,7 +13,7 @@ import torch
 from safetensors.torch import load_file
 
 from harness.config.expand import expand
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.interop.exporting import export_encoder
@@ -92,7 +92,7 @@ def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
         context = RunContext(runs=str(runs.path), data=str(data), commit="test", device=str(DEVICE))
         write_spec(runs, SUBJECT)
         for spec in runs_of(kind):
-            prepare(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
+            prepare_dataset(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
             key = write_spec(runs, spec)
             with suppress(Exception):  # the tests read errors from the run's record
                 try:
@@ -154,7 +154,7 @@ def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
     """Check that every kind of run works on several GPUs."""
     specs = [spec for kind in CELLS for spec in runs_of(kind)]
     for spec in specs:
-        prepare(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
+        prepare_dataset(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
     write_spec(Runs(tmp_path), SUBJECT)
     records = carried_out_by_two(tmp_path, data, specs)
     assert [(record.key, record.state, record.error) for record in records] == [

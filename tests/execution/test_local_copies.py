@@ -82,13 +82,13 @@ def test_only_the_files_that_a_run_reads_are_copied(
 ) -> None:
     """Check that only files that a run reads are copied to the node's disk; a pretraining copies no test images."""
     dataset = opened()
-    assert dataset.file("test") == "test.beton"
+    assert dataset.file_name("test") == "test.beton"
     assert copies(scratch) == []
-    copy = dataset.beton("train+valid")
+    copy = dataset.beton_path("train+valid")
     assert copies(scratch) == ["train.beton"]
     assert copy.is_relative_to(scratch)
     assert copy.read_bytes() == (shared / "digits" / "train.beton").read_bytes()
-    assert opened(scratch="").beton("train") == shared / "digits" / "train.beton"
+    assert opened(scratch="").beton_path("train") == shared / "digits" / "train.beton"
     assert observer.notes == []
 
 
@@ -120,21 +120,21 @@ def test_an_original_is_never_discarded(shared: Path, place: RunContext) -> None
 
 def test_a_folder_that_others_can_write_is_not_read(scratch: Path, opened: Callable[..., Dataset]) -> None:
     """Check that copies get a new private folder if other users can write to the old one, or have made a link."""
-    old = opened().beton("train").parents[2]
+    old = opened().beton_path("train").parents[2]
     old.chmod(0o777)
     (scratch / "other").mkdir(mode=0o700)
     (scratch / f"harness-{os.getuid()}-0").symlink_to(scratch / "other")
-    new = opened().beton("train").parents[2]
+    new = opened().beton_path("train").parents[2]
     assert new != old
     assert (new.parent, new.lstat().st_mode) == (scratch, 0o40700)
 
 
 def test_the_name_of_the_folder_cannot_be_guessed(opened: Callable[..., Dataset]) -> None:
     """Check that later runs find the folder of the copies, but that nobody can take its name in advance."""
-    first = opened().beton("train")
-    assert opened().beton("train") == first
+    first = opened().beton_path("train")
+    assert opened().beton_path("train") == first
     shutil.rmtree(first.parents[2])
-    assert opened().beton("train") != first
+    assert opened().beton_path("train") != first
 
 
 def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
@@ -154,7 +154,7 @@ watched = RunObserver(pathlib.Path({str(tmp_path)!r}), lambda: None)
 place = RunContext(runs="", data={str(shared)!r}, commit="test", scratch={str(scratch)!r})
 print("ready", flush=True)
 input()
-print(local_copies.dataset_of("digits", place, watched).beton("train"), watched.notes)
+print(local_copies.dataset_of("digits", place, watched).beton_path("train"), watched.notes)
 """
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     both = [subprocess.Popen([sys.executable, "-c", program], text=True, **pipes) for _ in range(2)]  # type: ignore[call-overload]
@@ -174,10 +174,10 @@ def test_a_truncated_copy_is_replaced(
     torn: str, opened: Callable[..., Dataset], shared: Path, scratch: Path, observer: RunObserver
 ) -> None:
     """Check that a copy truncated by a killed process or a crash is replaced."""
-    copy = opened().beton("train")
+    copy = opened().beton_path("train")
     copy.unlink()
     copy.with_name(torn).write_bytes(b"torn")
-    assert opened().beton("train") == copy
+    assert opened().beton_path("train") == copy
     assert copy.read_bytes() == (shared / "digits" / "train.beton").read_bytes()
     assert copies(scratch) == ["train.beton"]
     assert observer.notes == []
@@ -186,17 +186,17 @@ def test_a_truncated_copy_is_replaced(
 def test_new_data_gets_a_new_copy(opened: Callable[..., Dataset], shared: Path, scratch: Path) -> None:
     """Check that a dataset that is prepared again is copied again, but not if only a list of images was added."""
     before = opened()
-    first = before.beton("train")
+    first = before.beton_path("train")
     stated = before.manifest.files["train.beton"]
     digest = change(shared / "digits" / "train.beton", 1)
     files = before.manifest.files | {"train.beton": {**stated, "sha256": digest}}
     replace(before.manifest, files=files).save(shared / "digits")
-    second = opened().beton("train")
+    second = opened().beton_path("train")
     assert second != first
     assert hashlib.sha256(second.read_bytes()).hexdigest() == digest
     lists = {**before.manifest.lists, "mine": before.manifest.lists["train"]}
     replace(before.manifest, files=files, lists=lists).save(shared / "digits")
-    assert opened().beton("train") == second
+    assert opened().beton_path("train") == second
     assert copies(scratch) == ["train.beton", "train.beton"]
 
 
@@ -208,7 +208,7 @@ def test_a_damaged_dataset_is_detected_while_copying(
     with pytest.raises(
         DataError, match=r"train.beton has changed since it was written.*harness prepare digits --check"
     ):
-        opened().beton("train")
+        opened().beton_path("train")
     assert copies(scratch) == []
 
 
@@ -248,7 +248,7 @@ def test_a_run_reads_the_shared_file_if_copying_fails(
     trouble(monkeypatch, scratch)
     dataset = opened()
     for _ in range(2):
-        assert dataset.beton("train") == shared / "digits" / "train.beton"
+        assert dataset.beton_path("train") == shared / "digits" / "train.beton"
     (note,) = observer.notes
     assert f"HARNESS_SCRATCH={scratch} on " in note
     assert re.search(why, note)
@@ -268,7 +268,7 @@ def test_a_requested_stop_ends_the_copying(
     with (folder / ".lock").open("w") as lock:
         if waiting:
             fcntl.flock(lock, fcntl.LOCK_EX)
-        assert dataset.beton("train") == shared / "digits" / "train.beton"
+        assert dataset.beton_path("train") == shared / "digits" / "train.beton"
     assert copies(scratch) == []
     assert asked.notes == []
 

@@ -18,7 +18,7 @@ from sklearn.metrics import accuracy_score
 from harness.config.expand import expand
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import Draws, centre
+from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.seal import held_out
@@ -112,13 +112,15 @@ def _top1(spec: Pretrain, state: dict[str, torch.Tensor], data: Path) -> float:
     network = classifier(spec.model, dataset.classes).eval()
     network.load_state_dict(state)
 
-    def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[Draws]:
-        return (centre(height, width),)
+    def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[ViewParams]:
+        return (centre_crop_params(height, width),)
 
-    with Loader(dataset.beton("test"), 500, spec.data.image_size) as loader:
-        (batch,) = loader.batches(dataset.indices("test"), middle)
+    with Loader(dataset.beton_path("test"), 500, spec.data.image_size) as loader:
+        (batch,) = loader.batches(dataset.positions("test"), middle)
     with torch.no_grad():
-        named = network(augment.by_torch(batch.crops[0], batch.draws[0], dataset.mean, dataset.std)).argmax(1)
+        named = network(
+            augment.make_views_torch(batch.crops[0], batch.view_params[0], dataset.mean, dataset.std)
+        ).argmax(1)
     return 100 * float(accuracy_score(batch.label, named))
 
 
@@ -284,6 +286,6 @@ def test_a_full_gpu_outside_an_update(
 ) -> None:
     """Check that a lack of GPU memory is explained even if it is the augmentation that meets it."""
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))
-    monkeypatch.setattr(augment, "views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
+    monkeypatch.setattr(augment, "make_views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
     with pytest.raises(DeviceFullError, match="needs more than the GPU's 80 GB"):
         execute(write_spec(runs, tiny[0]), place)

@@ -7,8 +7,8 @@ import torch
 from torch import nn
 from torch.nn import functional as F
 
-from harness.interop.conventions import DEEPMIND, pad_same
-from harness.interop.infer_architecture import build
+from harness.interop.conventions import DEEPMIND_CONVENTIONS, use_same_padding
+from harness.interop.infer_architecture import build_imported_encoder
 
 RELEASED = {"tiny": "basic-64-1x8-1x8-1x8-1x8", "small": "bottleneck-64-2x4-2x8-2x16-2x32"}
 
@@ -20,7 +20,7 @@ def test_same_padding_by_brute_force(side: int, kernel: int) -> None:
     conv = nn.Conv2d(1, 1, kernel, 2, kernel // 2, bias=False)
     x = torch.randn(1, 1, side, side + 1)
     weight = conv.weight.detach().clone()
-    pad_same(conv)
+    use_same_padding(conv)
     rows, columns = -(-side // 2), -(-(side + 1) // 2)
     before = [max((n - 1) * 2 + kernel - s, 0) // 2 for n, s in ((rows, side), (columns, side + 1))]
     canvas = torch.zeros(side + 2 * kernel, side + 1 + 2 * kernel)
@@ -35,13 +35,16 @@ def test_same_padding_by_brute_force(side: int, kernel: int) -> None:
 
 def test_same_padding_changes_no_names() -> None:
     """Check that TensorFlow's padding changes no tensor names, and changes outputs only for even image sizes."""
-    plain, same = build(RELEASED["tiny"], 1), build(RELEASED["tiny"], 1, DEEPMIND)
+    plain, same = (
+        build_imported_encoder(RELEASED["tiny"], 1),
+        build_imported_encoder(RELEASED["tiny"], 1, DEEPMIND_CONVENTIONS),
+    )
     same.load_state_dict(plain.state_dict())
     x = torch.randn(2, 3, 65, 65)
     with torch.no_grad():
         torch.testing.assert_close(same.eval()(x), plain.eval()(x))
         assert not torch.allclose(same(x[..., 1:, 1:]), plain(x[..., 1:, 1:]), atol=1e-3)
     pool = nn.MaxPool2d(3, 2, 1)
-    pad_same(pool)
+    use_same_padding(pool)
     x = F.relu(torch.randn(1, 1, 8, 8))
     assert torch.equal(pool(x)[0, 0, -1, -1], x[0, 0, 6:, 6:].max())

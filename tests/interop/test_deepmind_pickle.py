@@ -14,9 +14,9 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.interop.conventions import DEEPMIND
-from harness.interop.deepmind_pickle import HaikuError, read_haiku, torchvision_names
-from harness.interop.infer_architecture import build, fit
+from harness.interop.conventions import DEEPMIND_CONVENTIONS
+from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint, rename_to_torchvision
+from harness.interop.infer_architecture import build_imported_encoder, match_resnet
 from harness.models.byol_networks import MLP
 from tests.support import GOLDEN_FOLDER
 
@@ -31,16 +31,16 @@ def agree(got: Tensor, want: np.ndarray) -> None:
 @pytest.mark.parametrize("size", list(RELEASED))
 def test_released_checkpoints_give_the_released_outputs(size: str) -> None:
     """Check that encoder, projector and predictor give the outputs of DeepMind's code to 1e-4."""
-    encoder, width, state = fit(read_haiku(CHECKPOINTS / f"byol_{size}_checkpoint.pkl"))
+    encoder, width, state = match_resnet(read_deepmind_checkpoint(CHECKPOINTS / f"byol_{size}_checkpoint.pkl"))
     assert (encoder, width) == (RELEASED[size], 1)
-    net = build(encoder, width, DEEPMIND).eval()
+    net = build_imported_encoder(encoder, width, DEEPMIND_CONVENTIONS).eval()
     net.load_state_dict(state)
     truth = np.load(CHECKPOINTS / f"byol_{size}_checkpoint_io.npz")
     images = torch.from_numpy(truth["inputs_nhwc"]).permute(0, 3, 1, 2)
     with torch.no_grad():
         embedding = net(images)
         agree(embedding, truth["embedding"])
-        symmetric = build(encoder, width).eval()
+        symmetric = build_imported_encoder(encoder, width).eval()
         symmetric.load_state_dict(state)
         assert (symmetric(images) - embedding).abs().max() > 0.01, "the reference cannot tell the two paddings apart"
         projection = head("projector", size, embedding.shape[1])(embedding)
@@ -82,7 +82,7 @@ def test_every_tensor_of_the_released_resnet_50_is_mapped() -> None:
         {module: {name: np.zeros(shape, "f4") for name, shape in leaves.items()} for module, leaves in half.items()}
         for half in (tree["params"], tree["state"])
     )
-    assert fit(torchvision_names(parameters, state))[:2] == ("resnet50", 1)
+    assert match_resnet(rename_to_torchvision(parameters, state))[:2] == ("resnet50", 1)
 
 
 class Asks:
@@ -101,8 +101,8 @@ def test_a_pickle_that_calls_a_function_is_refused(function: Any, protocol: int,
     """Check that a pickle that calls a function is refused before the call, and that the error names the function."""
     path = tmp_path / "evil.pkl"
     path.write_bytes(pickle.dumps({"experiment_state": Asks(function, f"touch {tmp_path}/ran")}, protocol))
-    with pytest.raises(HaikuError, match=rf"evil\.pkl asks for \w+\.{function.__name__},.*refused"):
-        read_haiku(path)
+    with pytest.raises(DeepMindCheckpointError, match=rf"evil\.pkl asks for \w+\.{function.__name__},.*refused"):
+        read_deepmind_checkpoint(path)
     assert not (tmp_path / "ran").exists()
 
 
@@ -111,7 +111,7 @@ def test_a_pickle_can_only_create_our_own_types() -> None:
     from harness.core import restricted_pickle  # noqa: PLC0415  # only used here
     from harness.interop import deepmind_pickle  # noqa: PLC0415  # only used here
 
-    makers = {named.make.__module__ for named in deepmind_pickle._ADMITTED.values()}
+    makers = {named.make.__module__ for named in deepmind_pickle._ALLOWED_GLOBALS.values()}
     assert makers == {deepmind_pickle.__name__, restricted_pickle.__name__}
 
 
@@ -121,14 +121,14 @@ def test_damaged_pickles(tmp_path: Path) -> None:
     path = tmp_path / "broken.pkl"
     for size in (0, 1, 30, 1000, 100_000, len(whole) - 1):
         path.write_bytes(whole[:size])
-        with pytest.raises(HaikuError, match=r"broken\.pkl is cut off or not a pickle"):
-            read_haiku(path)
+        with pytest.raises(DeepMindCheckpointError, match=r"broken\.pkl is cut off or not a pickle"):
+            read_deepmind_checkpoint(path)
     path.write_bytes(b"version https://git-lfs.github.com/spec/v1\n")
-    with pytest.raises(HaikuError, match="cut off or not a pickle"):
-        read_haiku(path)
+    with pytest.raises(DeepMindCheckpointError, match="cut off or not a pickle"):
+        read_deepmind_checkpoint(path)
     path.write_bytes(pickle.dumps({"params": {}}))
-    with pytest.raises(HaikuError, match="holds no experiment_state with online_params"):
-        read_haiku(path)
+    with pytest.raises(DeepMindCheckpointError, match="holds no experiment_state with online_params"):
+        read_deepmind_checkpoint(path)
 
 
 @pytest.mark.parametrize(
@@ -149,5 +149,5 @@ def test_checkpoints_of_other_networks(parameters: Any, message: str, tmp_path: 
     path = tmp_path / "broken.pkl"
     state = {"online_params": parameters, "online_state": {}}
     path.write_bytes(pickle.dumps({"experiment_state": state}, protocol=4))
-    with pytest.raises(HaikuError, match=message):
-        read_haiku(path)
+    with pytest.raises(DeepMindCheckpointError, match=message):
+        read_deepmind_checkpoint(path)

@@ -7,7 +7,13 @@ import torch
 import torchvision
 from torch import Tensor
 
-from harness.interop.infer_architecture import MismatchError, Shape, build, fit, shape_of
+from harness.interop.infer_architecture import (
+    ArchitectureMismatchError,
+    ResNetShape,
+    build_imported_encoder,
+    infer_shape,
+    match_resnet,
+)
 
 
 @pytest.mark.parametrize(
@@ -17,16 +23,16 @@ from harness.interop.infer_architecture import MismatchError, Shape, build, fit,
 def test_depth_and_width_are_inferred_from_shapes(encoder: str, width: int) -> None:
     """Check that depth and width are inferred from the shapes of the tensors."""
     with torch.device("meta"):
-        tensors = build(encoder, width).state_dict()
-        assert fit(tensors)[:2] == (encoder, width)
+        tensors = build_imported_encoder(encoder, width).state_dict()
+        assert match_resnet(tensors)[:2] == (encoder, width)
 
 
 def test_an_encoder_can_be_built_from_the_text_of_its_shape() -> None:
     """Check that an encoder without a name can be built from a text such as `basic-16-1x8-2x8-1x32-3x16`."""
-    shape = Shape("basic", 16, ((1, 8), (2, 8), (1, 32), (3, 16)))
+    shape = ResNetShape("basic", 16, ((1, 8), (2, 8), (1, 32), (3, 16)))
     assert str(shape) == "basic-16-1x8-2x8-1x32-3x16"
-    net = build(str(shape), 1)
-    assert shape_of(net.state_dict()) == shape
+    net = build_imported_encoder(str(shape), 1)
+    assert infer_shape(net.state_dict()) == shape
     assert net(torch.randn(2, 3, 33, 33)).shape == (2, net.features)
     assert net.features == 16
 
@@ -34,7 +40,7 @@ def test_an_encoder_can_be_built_from_the_text_of_its_shape() -> None:
 def changed(**changes: Tensor | None) -> dict[str, Tensor]:
     """Return the tensors of a ResNet-18, some of which are replaced or removed."""
     with torch.device("meta"):
-        tensors = dict(build("resnet18", 1).state_dict())
+        tensors = dict(build_imported_encoder("resnet18", 1).state_dict())
     for name, value in changes.items():
         if value is None:
             del tensors[name]
@@ -62,8 +68,8 @@ def changed(**changes: Tensor | None) -> dict[str, Tensor]:
 )
 def test_the_first_wrong_tensor_is_named(changes: dict[str, Tensor | None], message: str) -> None:
     """Check that the error names the first wrong tensor, its shape and the required shape."""
-    with pytest.raises(MismatchError, match=message):
-        fit(changed(**changes))
+    with pytest.raises(ArchitectureMismatchError, match=message):
+        match_resnet(changed(**changes))
 
 
 def test_wide_and_grouped_resnets_are_refused() -> None:
@@ -71,5 +77,5 @@ def test_wide_and_grouped_resnets_are_refused() -> None:
     for name, tensor in (("wide_resnet50_2", "layer1.0.conv3.weight"), ("resnext50_32x4d", "layer1.0.conv2.weight")):
         with torch.device("meta"):
             state = torchvision.models.get_model(name, weights=None).state_dict()
-        with pytest.raises(MismatchError, match=f"{tensor}: found"):
-            fit(state)
+        with pytest.raises(ArchitectureMismatchError, match=f"{tensor}: found"):
+            match_resnet(state)

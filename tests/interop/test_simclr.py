@@ -11,10 +11,10 @@ import torch
 from torch import Tensor
 from torchvision.transforms.v2 import functional as F
 
-from harness.interop.conventions import DEEPMIND, SIMCLR, TORCH, Conventions
-from harness.interop.infer_architecture import MismatchError, build, fit
-from harness.interop.simclr import read_simclr, torchvision_names
-from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError
+from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
+from harness.interop.infer_architecture import ArchitectureMismatchError, build_imported_encoder, match_resnet
+from harness.interop.simclr import read_simclr_encoder, rename_to_torchvision
+from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, TensorFlowCheckpointError
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from tests.support import GOLDEN_FOLDER
@@ -23,11 +23,11 @@ CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"
 TINY = "bottleneck-2-2x2-1x4-2x8-1x16"
 
 
-def tiny(conventions: Conventions) -> ResNet:
+def tiny(conventions: EncoderConventions) -> ResNet:
     """Return the encoder of the checkpoint simclr_tiny; `conventions` says how it pads and scales images."""
-    encoder, width, state = fit(read_simclr(Checkpoint(CHECKPOINTS / "simclr_tiny.ckpt-3")))
+    encoder, width, state = match_resnet(read_simclr_encoder(TensorFlowCheckpoint(CHECKPOINTS / "simclr_tiny.ckpt-3")))
     assert (encoder, width) == (TINY, 1)
-    net = build(encoder, width, conventions).eval()
+    net = build_imported_encoder(encoder, width, conventions).eval()
     net.load_state_dict(state)
     return net
 
@@ -48,17 +48,22 @@ def test_a_checkpoint_gives_tensorflows_outputs() -> None:
     images = normalised(torch.from_numpy(truth["inputs_nhwc_uint8"]).permute(0, 3, 1, 2) / 255)
     want = torch.from_numpy(truth["embedding"])
     with torch.no_grad():
-        torch.testing.assert_close(tiny(SIMCLR)(images), want, rtol=1e-4, atol=1e-4)
-        for other in (TORCH, DEEPMIND, Conventions("torch", "unit"), Conventions("same", "unit")):
+        torch.testing.assert_close(tiny(SIMCLR_CONVENTIONS)(images), want, rtol=1e-4, atol=1e-4)
+        for other in (
+            TORCH_CONVENTIONS,
+            DEEPMIND_CONVENTIONS,
+            EncoderConventions("torch", "unit"),
+            EncoderConventions("same", "unit"),
+        ):
             assert (tiny(other)(images) - want).abs().max() > 0.1, f"{other} gives the same output"
 
 
 def test_heads_and_momentum_variables_are_ignored() -> None:
     """Check that only the encoder is read from a SimCLR checkpoint, and not the heads or momentum variables."""
-    checkpoint = Checkpoint(CHECKPOINTS / "simclr_tiny.ckpt-3")
+    checkpoint = TensorFlowCheckpoint(CHECKPOINTS / "simclr_tiny.ckpt-3")
     others = [name for name in checkpoint.entries if "head_" in name or name.endswith("Momentum")]
     assert len(others) > 10
-    assert set(read_simclr(checkpoint)) == set(build(TINY, 1).state_dict())
+    assert set(read_simclr_encoder(checkpoint)) == set(build_imported_encoder(TINY, 1).state_dict())
 
 
 def names_and_shapes(depths: tuple[int, ...], width: int) -> Iterator[tuple[str, tuple[int, ...]]]:
@@ -92,9 +97,9 @@ def zeros(depths: tuple[int, ...] = (3, 4, 6, 3), width: int = 1) -> dict[str, n
 def test_the_released_sizes_are_recognised(encoder: str, width: int, depths: tuple[int, ...]) -> None:
     """Check that all variables of released checkpoints are mapped to tensors, and that depth and width are inferred."""
     arrays = zeros(depths, width)
-    tensors = torchvision_names(arrays)
+    tensors = rename_to_torchvision(arrays)
     assert len(tensors) == len(arrays)
-    assert fit(tensors)[:2] == (encoder, width)
+    assert match_resnet(tensors)[:2] == (encoder, width)
 
 
 @pytest.mark.parametrize(
@@ -118,27 +123,31 @@ def test_missing_and_unexpected_variables_are_named(changes: dict[str, tuple[int
         if shape is not None:
             arrays[f"base_model/{name}"] = np.zeros(shape, np.float32)
     with pytest.raises(ValueError, match=message):
-        torchvision_names(arrays)
+        rename_to_torchvision(arrays)
 
 
 def test_a_layer_of_the_wrong_width_is_named() -> None:
     """Check that the error for a layer of the wrong width names the layer, its shape and the required shape."""
     arrays = zeros() | {"base_model/conv2d_3/kernel": np.zeros((3, 3, 64, 32), np.float32)}
-    with pytest.raises(MismatchError, match=r"layer1\.0\.conv2\.weight: found 32x64x3x3 .*width 1 needs 64x64x3x3"):
-        fit(torchvision_names(arrays))
+    with pytest.raises(
+        ArchitectureMismatchError, match=r"layer1\.0\.conv2\.weight: found 32x64x3x3 .*width 1 needs 64x64x3x3"
+    ):
+        match_resnet(rename_to_torchvision(arrays))
 
 
 def test_an_unrelated_checkpoint() -> None:
     """Check that an unrelated checkpoint gives a one-sentence error."""
-    checkpoint = Checkpoint(CHECKPOINTS / "sharded.ckpt")
-    with pytest.raises(CheckpointError, match=r"sharded\.ckpt\.index holds no ResNet of SimCLR's: base_model/conv2d/k"):
-        read_simclr(checkpoint)
+    checkpoint = TensorFlowCheckpoint(CHECKPOINTS / "sharded.ckpt")
+    with pytest.raises(
+        TensorFlowCheckpointError, match=r"sharded\.ckpt\.index holds no ResNet of SimCLR's: base_model/conv2d/k"
+    ):
+        read_simclr_encoder(checkpoint)
 
 
 @pytest.mark.parametrize("padding", ["torch", "same", "same_pool"])
 def test_images_are_padded_with_black(padding: str) -> None:
     """Check that images in the unit range are padded with black, not with the mean colour."""
-    plain, unit = (tiny(Conventions(padding, inputs)) for inputs in ("normalised", "unit"))  # type: ignore[arg-type]
+    plain, unit = (tiny(EncoderConventions(padding, inputs)) for inputs in ("normalised", "unit"))  # type: ignore[arg-type]
     images = torch.rand(2, 3, 40, 40, dtype=torch.float64)
     with torch.no_grad():
         want = plain.double()(images)
@@ -149,7 +158,7 @@ def test_images_are_padded_with_black(padding: str) -> None:
 
 def test_only_the_max_pool_has_same_padding() -> None:
     """Check that SimCLR's convolutions are padded as in torch, and only its max-pool as in TensorFlow."""
-    net = build(TINY, 1, SIMCLR)
+    net = build_imported_encoder(TINY, 1, SIMCLR_CONVENTIONS)
     assert net.conv1.padding == (3, 3)
     x = torch.rand(1, 2, 8, 8)
     assert torch.equal(net.pool(x)[0, 0, -1, -1], x[0, 0, 6:, 6:].max())

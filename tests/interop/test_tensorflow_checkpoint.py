@@ -22,7 +22,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays
 
-from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError, is_checkpoint, masked_crc32c
+from harness.interop.tensorflow_checkpoint import (
+    TensorFlowCheckpoint,
+    TensorFlowCheckpointError,
+    is_tensorflow_checkpoint,
+    masked_crc32c,
+)
 from tests.support import GOLDEN_FOLDER
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"
@@ -44,17 +49,17 @@ def seen(array: np.ndarray) -> list[Any]:
 @pytest.mark.parametrize("name", list(TRUTH))
 def test_tensors_equal_those_that_tensorflow_reads(name: str) -> None:
     """Check that tensors are read bit for bit, and that unsupported types and tensors in several parts are refused."""
-    checkpoint = Checkpoint(CHECKPOINTS / name)
+    checkpoint = TensorFlowCheckpoint(CHECKPOINTS / name)
     assert set(checkpoint.entries) == set(TRUTH[name])
     for tensor, truth in TRUTH[name].items():
         if tensor == "base_model/parted":
             with pytest.raises(
-                CheckpointError, match=r"sharded\.ckpt\.index: base_model/parted is in slices; only whole"
+                TensorFlowCheckpointError, match=r"sharded\.ckpt\.index: base_model/parted is in slices; only whole"
             ):
                 checkpoint.tensor(tensor)
         elif tensor not in readable(name):
             with pytest.raises(
-                CheckpointError, match=rf"{tensor} is of TensorFlow's type \d+; only whole tensors of type 1"
+                TensorFlowCheckpointError, match=rf"{tensor} is of TensorFlow's type \d+; only whole tensors of type 1"
             ):
                 checkpoint.tensor(tensor)
         else:
@@ -66,25 +71,29 @@ def test_three_ways_to_name_a_checkpoint(tmp_path: Path) -> None:
     for file in SHARDED:
         shutil.copy(CHECKPOINTS / file, tmp_path)
     for path in (tmp_path, tmp_path / "sharded.ckpt", tmp_path / "sharded.ckpt.index"):
-        assert is_checkpoint(path)
-        assert [file.name for file in Checkpoint(path).files()] == SHARDED
-    assert not is_checkpoint(tmp_path / "weights.pth")
-    with pytest.raises(CheckpointError, match=r"golden holds 0 TensorFlow checkpoints; name one \.index file"):
-        Checkpoint(CHECKPOINTS.parent)
-    with pytest.raises(CheckpointError, match=r"holds 2 TensorFlow checkpoints \(sharded\.ckpt\.index, simclr_tiny"):
-        Checkpoint(CHECKPOINTS)
-    with pytest.raises(CheckpointError, match=r"model\.ckpt-5\.index cannot be read: No such file"):
-        Checkpoint(tmp_path / "model.ckpt-5")
+        assert is_tensorflow_checkpoint(path)
+        assert [file.name for file in TensorFlowCheckpoint(path).files()] == SHARDED
+    assert not is_tensorflow_checkpoint(tmp_path / "weights.pth")
+    with pytest.raises(
+        TensorFlowCheckpointError, match=r"golden holds 0 TensorFlow checkpoints; name one \.index file"
+    ):
+        TensorFlowCheckpoint(CHECKPOINTS.parent)
+    with pytest.raises(
+        TensorFlowCheckpointError, match=r"holds 2 TensorFlow checkpoints \(sharded\.ckpt\.index, simclr_tiny"
+    ):
+        TensorFlowCheckpoint(CHECKPOINTS)
+    with pytest.raises(TensorFlowCheckpointError, match=r"model\.ckpt-5\.index cannot be read: No such file"):
+        TensorFlowCheckpoint(tmp_path / "model.ckpt-5")
 
 
 def never_wrong(folder: Path) -> str:
     """Read sharded.ckpt and return the error, if any; fail if a tensor has wrong values."""
     try:
-        checkpoint = Checkpoint(folder / "sharded.ckpt")
+        checkpoint = TensorFlowCheckpoint(folder / "sharded.ckpt")
         for tensor, truth in readable("sharded.ckpt").items():
             assert tensor in checkpoint.entries, tensor
             assert seen(checkpoint.tensor(tensor)) == truth, tensor
-    except CheckpointError as error:
+    except TensorFlowCheckpointError as error:
         return str(error)
     return ""
 
@@ -109,7 +118,7 @@ def test_truncated_and_missing_data_files(file: str, tmp_path: Path) -> None:
     for name in SHARDED:
         shutil.copy(CHECKPOINTS / name, tmp_path)
     whole = (CHECKPOINTS / file).read_bytes()
-    entries = Checkpoint(tmp_path).entries
+    entries = TensorFlowCheckpoint(tmp_path).entries
     read = [entries[name] for name in readable("sharded.ckpt") if f"data-{entries[name].shard:05d}" in file]
     ends = [entry.offset + entry.size for entry in read]
     for size in range(len(whole)):
@@ -226,7 +235,7 @@ def test_an_index_with_several_blocks(
 ) -> None:
     """Check that checkpoints whose index has several blocks are read exactly."""
     folder = tmp_path_factory.getbasetemp() / "written"
-    checkpoint = Checkpoint(write(folder, tensors, per_block=per_block))
+    checkpoint = TensorFlowCheckpoint(write(folder, tensors, per_block=per_block))
     assert set(checkpoint.entries) == set(tensors)
     for name, array in tensors.items():
         assert seen(checkpoint.tensor(name)) == seen(array)
@@ -258,8 +267,8 @@ ONE = np.arange(6, dtype="<f4").reshape(2, 3)
 )
 def test_unsupported_and_inconsistent_checkpoints(changed: dict[str, Any], message: str, tmp_path: Path) -> None:
     """Check that unsupported and inconsistent checkpoints give a one-sentence error that names the file."""
-    with pytest.raises(CheckpointError, match=message):
-        Checkpoint(write(tmp_path / "model", {"a": ONE + 1, "b": ONE}, **changed)).tensor("b")
+    with pytest.raises(TensorFlowCheckpointError, match=message):
+        TensorFlowCheckpoint(write(tmp_path / "model", {"a": ONE + 1, "b": ONE}, **changed)).tensor("b")
 
 
 @pytest.mark.parametrize(
@@ -278,6 +287,6 @@ def test_unrelated_files(content: bytes, message: str, tmp_path: Path) -> None:
     path = tmp_path / "other.index"
     path.write_bytes(content)
     with pytest.raises(
-        CheckpointError, match=rf"other\.index is truncated or not an index.*{message}.*; fetch it again"
+        TensorFlowCheckpointError, match=rf"other\.index is truncated or not an index.*{message}.*; fetch it again"
     ):
-        Checkpoint(path)
+        TensorFlowCheckpoint(path)

@@ -14,9 +14,9 @@ from safetensors.torch import save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
-from harness.interop.conventions import TORCH
-from harness.interop.infer_architecture import build, fit
-from harness.interop.torch_files import read_safetensors, read_torch
+from harness.interop.conventions import TORCH_CONVENTIONS
+from harness.interop.infer_architecture import build_imported_encoder, match_resnet
+from harness.interop.torch_files import read_safetensors, read_state_dict
 
 
 @pytest.mark.parametrize(("encoder", "form"), [("resnet18", "safetensors"), ("resnet50", "pth")])
@@ -32,15 +32,15 @@ def test_torchvisions_weights_give_its_outputs(encoder: str, form: str, tmp_path
     path = tmp_path / f"weights.{form}"
     if form == "pth":
         torch.save(theirs.state_dict(keep_vars=True), path)  # some files contain torch's Parameter objects
-        tensors = read_torch(path)
+        tensors = read_state_dict(path)
     else:
         save_file(theirs.state_dict(), path)
         tensors, conventions = read_safetensors(path)
-        assert conventions == TORCH
-    name, width, state = fit(tensors)
+        assert conventions == TORCH_CONVENTIONS
+    name, width, state = match_resnet(tensors)
     assert (name, width) == (encoder, 1)
     with torch.device("meta"):  # avoids drawing initial weights, which would take most of the time
-        ours = build(name, width)
+        ours = build_imported_encoder(name, width)
     ours.load_state_dict(state, assign=True)
     theirs.fc = nn.Identity()
     x = torch.randn(2, 3, 64, 64, dtype=torch.float64)
@@ -65,19 +65,19 @@ def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
     for size in (0, 10, 2000):
         path.write_bytes(whole.read_bytes()[:size])
         with pytest.raises(ConfigError, match=r"broken\.pth is truncated or not a file of torch\.save"):
-            read_torch(path)
+            read_state_dict(path)
         as_safetensors = path.with_suffix(".safetensors")
         as_safetensors.write_bytes(whole.read_bytes()[:size])
         with pytest.raises(ConfigError, match=r"broken\.safetensors is truncated or not a safetensors file"):
             read_safetensors(as_safetensors)
     torch.save({"w": Asks(os.system, f"touch {tmp_path}/ran")}, path)
     with pytest.raises(ConfigError, match=rf"broken\.pth asks for {os.name}\.system, which is not a tensor; refused"):
-        read_torch(path)
+        read_state_dict(path)
     assert not (tmp_path / "ran").exists()
     for odd in ([torch.zeros(1)], {"epoch": 3, "state_dict": {}}, {1: torch.zeros(1)}):
         torch.save(odd, path)
         with pytest.raises(ConfigError, match="is not a plain state dict"):
-            read_torch(path)
+            read_state_dict(path)
     save_file({"w": torch.zeros(1)}, as_safetensors, {"padding": "reflect", "format": "pt"})
     with pytest.raises(ConfigError, match=r"broken\.safetensors: its metadata: padding: .*same_pool.*'reflect'"):
         read_safetensors(as_safetensors)

@@ -19,7 +19,7 @@ from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
-from harness.interop.conventions import pad_same
+from harness.interop.conventions import use_same_padding
 from harness.models.resnet import ENCODERS, Bottleneck, Encoder, ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.linear import Linear
@@ -106,7 +106,7 @@ def start_training() -> State:
     """Return BYOL's state with the initial weights and the padding of the released code."""
     state = build_state(released_spec(), torch.device("cpu"), Ranks.join(BATCH, BATCH))
     for network in split_networks(state):
-        pad_same(network)
+        use_same_padding(network)
         for name, weight in network.named_parameters():
             weight.data.copy_(released_tensors("init")[name])
     return state
@@ -157,7 +157,7 @@ def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyP
 def test_linear_evaluation_follows_the_released_code(tiny: tuple[Pretrain, Linear], digits: Dataset) -> None:
     """Check 10 updates of a linear classifier on the encoder that the released code has pretrained."""
     encoder = ResNet("narrow")
-    pad_same(encoder)
+    use_same_padding(encoder)
     tensors = released_tensors("online30") | released_tensors("stats30")
     encoder.load_state_dict({name: tensors[f"encoder.{name}"] for name in encoder.state_dict()})
     spec = replace(tiny[1], learning_rates=(SETTINGS["linear_lr"],), momentum=SETTINGS["linear_momentum"], batch=BATCH)

@@ -9,8 +9,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.interop.conventions import DEEPMIND
-from harness.interop.infer_architecture import build
+from harness.interop.conventions import DEEPMIND_CONVENTIONS
+from harness.interop.infer_architecture import build_imported_encoder
 from harness.models.pixel_networks import FCN, dilate
 from harness.models.resnet import ResNet
 
@@ -63,7 +63,11 @@ def test_the_number_of_parameters() -> None:
 @pytest.mark.parametrize("padding", ["torch", "same"])
 def test_dilated_convolutions_equal_larger_ones_with_zeros(padding: str) -> None:
     """Check that dilated 3x3 kernels give the same result as 5x5 kernels with zeros between the weights."""
-    encoder = ResNet("resnet_tiny").double() if padding == "torch" else build("resnet_tiny", 1, DEEPMIND).double()
+    encoder = (
+        ResNet("resnet_tiny").double()
+        if padding == "torch"
+        else build_imported_encoder("resnet_tiny", 1, DEEPMIND_CONVENTIONS).double()
+    )
     stage = encoder.get_submodule("layer3").eval()
     convolutions = [copy.deepcopy(stage[0].conv1).weight, copy.deepcopy(stage[0].conv2).weight]
     dilate(stage, 2)

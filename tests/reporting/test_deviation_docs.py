@@ -16,7 +16,7 @@ from harness.config.declarations import names_of, profile_names, read_as
 from harness.config.expand import expand
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
-from harness.data.augmentation.random_params import centre
+from harness.data.augmentation.random_params import centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet
 from harness.reporting.deviation_docs import (
     ReleasedFile,
@@ -130,7 +130,7 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
     "gamma of the last batch norm": lambda: tuple(int(one) for one in Bottleneck(8, 2, 1, "batch").bn3.weight.unique()),
     "padding of strided convolutions": lambda: (padding(),),
     "first shortcut of ResNet-18": lambda: (first_shortcut(),),
-    "linear evaluation: test crop": lambda: (f"{centre(np.array([256]), np.array([300])).height[0]}/256",),
+    "linear evaluation: test crop": lambda: (f"{centre_crop_params(np.array([256]), np.array([300])).height[0]}/256",),
     "transfer by fine-tuning: grid": lambda: (
         len(declared("evaluations/transfer_finetune", "learning_rates"))
         * len(declared("evaluations/transfer_finetune", "weight_decays")),

@@ -11,7 +11,7 @@ import torch
 from safetensors.torch import load_file
 
 from harness.config.members import Expansion
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.plan import Plan
@@ -34,7 +34,7 @@ WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distrib
 @pytest.fixture
 def photos(tiny: tuple[Pretrain, Linear], data: Path) -> Pretrain:
     """Return a BYOL pretraining on photographs with about ten updates."""
-    prepare(PHOTOS, data, lambda _: None)
+    prepare_dataset(PHOTOS, data, lambda _: None)
     facts = DATASETS[PHOTOS]
     epochs = 10 * tiny[0].schedule.update_batch // facts.images("train") + 1
     # A large learning rate would amplify float32's rounding errors with every update.

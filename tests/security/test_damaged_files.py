@@ -40,14 +40,14 @@ from harness.config.sweeps import as_table, read_sweep
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
 from harness.data.preparation.catalogue import READERS, find_reader
-from harness.data.preparation.check_source import examine
-from harness.data.preparation.convert import Intake
-from harness.data.preparation.prepare import prepare_own
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.images import FORMATS, encode
+from harness.data.preparation.check_source import check_source
+from harness.data.preparation.convert import ImageConverter
+from harness.data.preparation.prepare import prepare_own_dataset
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.images import ALLOWED_FORMATS, encode_image
 from harness.data.readers import imagenet
-from harness.data.storage.dataset_names import facts_of
-from harness.data.storage.splits import listed
+from harness.data.storage.dataset_names import dataset_facts
+from harness.data.storage.splits import read_image_list
 from harness.specs.datasets import STAND_IN
 from harness.tracking.results_file import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
@@ -59,24 +59,24 @@ FEW = 3  # how many images are read from each dataset; damaged images are tested
 
 def prepared(name: str, folder: Path) -> None:
     """Read a dataset as `harness prepare` does, but encode only the first images."""
-    facts = facts_of(name)
+    facts = dataset_facts(name)
     source = find_reader(name).read(folder, facts)
-    examine(name, source, facts)
-    intake = Intake(name, source, facts, False, lambda _done, _total: None)
-    for _ in intake.samples(source.splits["train"][:FEW]):
+    check_source(name, source, facts)
+    converter = ImageConverter(name, source, facts, False, lambda _done, _total: None)
+    for _ in converter.samples(source.splits["train"][:FEW]):
         pass
 
 
 def picture(folder: Path) -> None:
     """Write one image in each of the accepted formats."""
     pixels = Image.fromarray(np.arange(1200, dtype=np.uint8).reshape(20, 20, 3))
-    for form in FORMATS:
+    for form in ALLOWED_FORMATS:
         pixels.save(folder / f"image.{form}", form)
 
 
 def encoded(folder: Path) -> None:
     for path in folder.iterdir():
-        encode(path.read_bytes(), "jpeg")
+        encode_image(path.read_bytes(), "jpeg")
 
 
 def pack(folder: Path) -> None:
@@ -90,12 +90,12 @@ def pack(folder: Path) -> None:
 
 
 def shards(folder: Path) -> None:
-    imagenet.write_stand_in_parquet(folder, facts_of("imagenet-stand-in"))
+    imagenet.write_stand_in_parquet(folder, dataset_facts("imagenet-stand-in"))
 
 
 def unpack(folder: Path) -> None:
     for archive in ("set.tar", "set.tar.gz", "set.zip"):
-        located(folder, "set", (archive,), "the owner's page")
+        find_or_unpack(folder, "set", (archive,), "the owner's page")
         shutil.rmtree(folder / "set")
 
 
@@ -163,7 +163,9 @@ def own_parquet(folder: Path) -> None:
 
 def prepared_own(folder: Path) -> None:
     with tempfile.TemporaryDirectory() as data:
-        prepare_own("mine", Path(data), lambda _: None, [str(one) for one in folder.glob("*.parquet")] or folder)
+        prepare_own_dataset(
+            "mine", Path(data), lambda _: None, [str(one) for one in folder.glob("*.parquet")] or folder
+        )
 
 
 def image_list(folder: Path) -> None:
@@ -171,7 +173,7 @@ def image_list(folder: Path) -> None:
 
 
 def read_list(folder: Path) -> None:
-    listed(folder / "list.txt", [f"{number}.JPEG" for number in range(FEW)], np.arange(FEW))
+    read_image_list(folder / "list.txt", [f"{number}.JPEG" for number in range(FEW)], np.arange(FEW))
 
 
 def declared(folder: Path) -> None:
@@ -186,7 +188,7 @@ def read_declared(folder: Path) -> None:
 
 
 def stand_in(name: str, folder: Path) -> None:
-    find_reader(name).write_stand_in(folder, facts_of(name))
+    find_reader(name).write_stand_in(folder, dataset_facts(name))
 
 
 SETS = [f"{name}{STAND_IN}" for name in READERS]

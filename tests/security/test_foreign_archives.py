@@ -13,7 +13,7 @@ import pytest
 
 from harness.core.errors import DataError
 from harness.data.raw_files import archives
-from harness.data.raw_files.archives import located
+from harness.data.raw_files.archives import find_or_unpack
 
 
 def member(name: str, kind: bytes = tarfile.REGTYPE, link: str = "", **facts: int) -> tarfile.TarInfo:
@@ -27,7 +27,7 @@ def member(name: str, kind: bytes = tarfile.REGTYPE, link: str = "", **facts: in
 def refused(source: Path, name: str, words: str) -> None:
     before = {path.relative_to(source.parent) for path in source.parent.rglob("*")}
     with pytest.raises(DataError, match=words):
-        located(source, "set", (name,), "the owner's page")
+        find_or_unpack(source, "set", (name,), "the owner's page")
     assert {path.relative_to(source.parent) for path in source.parent.rglob("*")} == before
 
 
@@ -87,7 +87,7 @@ def test_zip_archives_may_only_contain_plain_files(name: str, source: Path) -> N
 
 @pytest.fixture
 def little_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(archives, "ROOM", 100_000)
+    monkeypatch.setattr(archives, "SPARE_BYTES", 100_000)
 
 
 @pytest.mark.usefixtures("little_room")
@@ -124,7 +124,7 @@ def test_file_modes_and_owners_are_ignored(source: Path) -> None:
     with tarfile.open(source / "set.tar", "w") as tar:
         tar.addfile(member("set", tarfile.DIRTYPE, mode=0o7777))
         tar.addfile(member("set/tool", mode=0o7777, uid=12345, gid=12345))
-    folder = located(source, "set", ("set.tar",), "the owner's page")
+    folder = find_or_unpack(source, "set", ("set.tar",), "the owner's page")
     mode = (folder / "tool").stat().st_mode
     assert not mode & (stat.S_ISUID | stat.S_ISGID | stat.S_IWGRP | stat.S_IWOTH)
     assert (folder / "tool").stat().st_uid == source.stat().st_uid

@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 import torch
 
-from harness.interop.infer_architecture import MismatchError, fit
-from harness.interop.tensorflow_checkpoint import Checkpoint, CheckpointError, masked_crc32c
+from harness.interop.infer_architecture import ArchitectureMismatchError, match_resnet
+from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, TensorFlowCheckpointError, masked_crc32c
 
 MAGIC = (0xDB4775248B80FB57).to_bytes(8, "little")
 
@@ -70,8 +70,8 @@ def test_a_small_index_takes_little_time_and_memory(
     path = index(tmp_path / "m.index", items, blocks, footer)
     tracemalloc.start()
     try:
-        with pytest.raises(CheckpointError, match=rf"m\.index is truncated or not an index .*{words}"):
-            Checkpoint(path)
+        with pytest.raises(TensorFlowCheckpointError, match=rf"m\.index is truncated or not an index .*{words}"):
+            TensorFlowCheckpoint(path)
         assert tracemalloc.get_traced_memory()[1] < 100e6
     finally:
         tracemalloc.stop()
@@ -87,15 +87,15 @@ def test_tensors_outside_their_file_are_refused(tmp_path: Path) -> None:
         (0, (1 << 60,), 1 << 62, "is cut off: a ends at byte"),
     ):
         path = index(tmp_path / "m.index", HEADER + item(b"a", tensor(place, sides, size)))
-        with pytest.raises(CheckpointError, match=words):
-            Checkpoint(path).tensor("a")
+        with pytest.raises(TensorFlowCheckpointError, match=words):
+            TensorFlowCheckpoint(path).tensor("a")
     both = item(b"a", tensor(0, (4,), 16)) + item(b"b", tensor(12, (1,), 4))
-    with pytest.raises(CheckpointError, match="contradicts itself: its tensors overlap"):
-        Checkpoint(index(tmp_path / "m.index", HEADER + both))
+    with pytest.raises(TensorFlowCheckpointError, match="contradicts itself: its tensors overlap"):
+        TensorFlowCheckpoint(index(tmp_path / "m.index", HEADER + both))
 
 
 @pytest.mark.parametrize("shape", [(1 << 50, 0, 7, 7), (0, 3, 7, 7), (64, 3, 7)])
 def test_empty_tensors_are_refused(shape: tuple[int, ...]) -> None:
     """Check that empty tensors are refused, because their shapes could describe a network of any size."""
-    with pytest.raises(MismatchError, match=r"conv1\.weight: found"):
-        fit({"conv1.weight": torch.from_numpy(np.empty(shape, "f4"))})
+    with pytest.raises(ArchitectureMismatchError, match=r"conv1\.weight: found"):
+        match_resnet({"conv1.weight": torch.from_numpy(np.empty(shape, "f4"))})

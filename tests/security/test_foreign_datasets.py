@@ -18,13 +18,13 @@ from PIL import Image
 from scipy.io import savemat
 
 from harness.core.errors import DataError
-from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.images import encode
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.images import encode_image
 from harness.data.raw_files.matlab import read_matlab
-from harness.data.raw_files.parquet import Shards
+from harness.data.raw_files.parquet import ParquetDataset
 from harness.data.raw_files.voc import CLASSES
-from harness.data.readers.nyu_depth import _values
-from harness.data.readers.voc2007_boxes import _boxes
+from harness.data.readers.nyu_depth import _read_array
+from harness.data.readers.voc2007_boxes import _read_boxes
 from harness.data.storage.targets import decode_mask
 from harness.specs.datasets import DATASETS
 
@@ -32,22 +32,22 @@ FACTS = DATASETS["voc2007-boxes-stand-in"]
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Folder:
+def folder(tmp_path: Path) -> DatasetFolder:
     root = tmp_path / "set"
     root.mkdir()
     (tmp_path / "secret.txt").write_text("a person's own")
-    return Folder(root, FACTS, "the owner's page")
+    return DatasetFolder(root, FACTS, "the owner's page")
 
 
 # --- names of images ---
 
 
 @pytest.mark.parametrize("name", ["../secret.txt", "a/../../secret.txt", "/etc/passwd", "JPEGImages/../../secret.txt"])
-def test_a_list_cannot_name_files_outside_the_dataset(name: str, folder: Folder) -> None:
+def test_a_list_cannot_name_files_outside_the_dataset(name: str, folder: DatasetFolder) -> None:
     """Check that a list of images cannot name files outside the dataset, even existing ones."""
-    listing = joined({"train": [(name, 0)], "valid": [], "test": []})
+    listing = concatenate_splits({"train": [(name, 0)], "valid": [], "test": []})
     with pytest.raises(DataError, match="1 image paths lead out of"):
-        folder.source(listing, CLASSES[: FACTS.classes], listing.splits)
+        folder.to_source_dataset(listing, CLASSES[: FACTS.classes], listing.splits)
 
 
 # --- HDF5 ---
@@ -91,34 +91,34 @@ def hostile_h5(path: Path, way: str) -> None:
         ("three terabytes", "an array claims 3000000 MB"),
     ],
 )
-def test_arrays_in_other_files_are_refused(way: str, words: str, folder: Folder) -> None:
+def test_arrays_in_other_files_are_refused(way: str, words: str, folder: DatasetFolder) -> None:
     """Check that HDF5 arrays stored in other files, or of impossible size, are refused."""
     hostile_h5(folder.root / "00001.h5", way)
     with pytest.raises(DataError, match=words):
-        _values(folder, "00001.h5", "rgb")
+        _read_array(folder, "00001.h5", "rgb")
 
 
 # --- MATLAB ---
 
 
 @pytest.mark.parametrize("kind", [0, 8, 14, 0xFFFF])
-def test_values_of_an_unknown_type_do_not_crash_scipy(folder: Folder, kind: int) -> None:
+def test_values_of_an_unknown_type_do_not_crash_scipy(folder: DatasetFolder, kind: int) -> None:
     """Check that such a file is refused by name; SciPy looks up the type without checking it."""
     path = folder.root / "a.mat"
     savemat(path, {"labels": np.arange(30.0)})
     doubles = struct.pack("<II", 9, 240)
     path.write_bytes(path.read_bytes().replace(doubles, struct.pack("<II", kind, 240)))
     with pytest.raises(DataError, match=r"a\.mat cannot be read .*an array is damaged"):
-        folder.matlab("a.mat", "labels")
+        folder.read_matlab_variable("a.mat", "labels")
 
 
-def test_a_text_without_dimensions_does_not_crash_scipy(folder: Folder) -> None:
+def test_a_text_without_dimensions_does_not_crash_scipy(folder: DatasetFolder) -> None:
     """Check that such a file is refused by name; SciPy reads the last dimension of a text without checking."""
     path = folder.root / "a.mat"
     savemat(path, {"name": "text"})
     path.write_bytes(path.read_bytes().replace(struct.pack("<II", 5, 8), struct.pack("<II", 5, 1)))
     with pytest.raises(DataError, match=r"a\.mat cannot be read .*an array is damaged"):
-        folder.matlab("a.mat", "name")
+        folder.read_matlab_variable("a.mat", "name")
 
 
 def test_files_of_matlab_itself_are_accepted() -> None:
@@ -131,10 +131,10 @@ def test_files_of_matlab_itself_are_accepted() -> None:
         assert read_matlab(path, name) is not None
 
 
-def test_a_matlab_file_runs_no_code(folder: Folder) -> None:
+def test_a_matlab_file_runs_no_code(folder: DatasetFolder) -> None:
     """Check that a MATLAB cell array is read as plain data, without running code."""
     savemat(folder.root / "cell.mat", {"cell": np.array(["os.system", 1.0], dtype=object)})
-    assert folder.matlab("cell.mat", "cell").tolist() == ["os.system", 1]
+    assert folder.read_matlab_variable("cell.mat", "cell").tolist() == ["os.system", 1]
 
 
 # --- XML ---
@@ -153,22 +153,22 @@ LAUGHS = "".join(f'<!ENTITY l{i} "{f"&l{i - 1};" * 10}">' for i in range(1, 12))
     ],
     ids=["billion laughs", "quadratic", "a file", "an address"],
 )
-def test_annotations_with_a_document_type_are_refused(declared: str, encoding: str, folder: Folder) -> None:
+def test_annotations_with_a_document_type_are_refused(declared: str, encoding: str, folder: DatasetFolder) -> None:
     """Check that annotations with a document type are refused, because XML entities can read files or grow huge."""
     (folder.root / "Annotations").mkdir()
     body = f"<annotation>{declared and '&l0;' * 1000}{'&l11;' if 'l11' in declared else ''}</annotation>"
     content = f'<?xml version="1.0" encoding="{encoding}"?>{declared}{body}'
     (folder.root / "Annotations" / "1.xml").write_bytes(content.encode(encoding))
     with pytest.raises(DataError, match=r"1\.xml cannot be read \(it declares a document type 'a'"):
-        _boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
+        _read_boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
 
 
-def test_large_annotations_are_refused(folder: Folder) -> None:
+def test_large_annotations_are_refused(folder: DatasetFolder) -> None:
     """Check that an annotation above the size limit is refused."""
     (folder.root / "Annotations").mkdir()
     (folder.root / "Annotations" / "1.xml").write_text("<annotation>" + "<object/>" * 200_000 + "</annotation>")
     with pytest.raises(DataError, match=r"1\.xml cannot be read \(is larger than 1 MB"):
-        _boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
+        _read_boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
 
 
 # --- images ---
@@ -187,7 +187,7 @@ def png(width: int, height: int) -> bytes:
 def test_images_of_excessive_size_are_refused() -> None:
     """Check that images and masks of excessive size are refused before they are decoded."""
     with pytest.raises(DataError, match="exceeds limit"):
-        encode(png(60_000, 60_000), "jpeg")
+        encode_image(png(60_000, 60_000), "jpeg")
     with pytest.raises(DataError, match="a mask is too large"):
         decode_mask(png(60_000, 60_000))
 
@@ -198,7 +198,7 @@ def test_postscript_files_are_refused(tmp_path: Path, monkeypatch: pytest.Monkey
     script = f"%!PS-Adobe-3.0 EPSF-3.0\n%%BoundingBox: 0 0 10 10\n(touch {tmp_path}/ran) (w) file\n%%EOF\n".encode()
     assert Image.open(io.BytesIO(script)).format == "EPS", "PIL alone would accept this file"
     with pytest.raises(DataError, match="it is not an image that can be decoded"):
-        encode(script, "jpeg")
+        encode_image(script, "jpeg")
 
 
 # --- parquet ---
@@ -211,7 +211,7 @@ class Evil:
         return __import__("os").system, ("touch ran",)
 
 
-def test_a_parquet_file_runs_no_code(folder: Folder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_parquet_file_runs_no_code(folder: DatasetFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that pickled types in a parquet file's metadata are not unpickled."""
     monkeypatch.chdir(tmp_path)
     notes = {
@@ -222,11 +222,11 @@ def test_a_parquet_file_runs_no_code(folder: Folder, tmp_path: Path, monkeypatch
     kinds = kinds.append(pa.field("label", pa.int64(), metadata=notes))
     rows = pa.table({"image": [{"bytes": b"x", "path": "a"}], "label": [0]}, schema=kinds)
     pq.write_table(rows, folder.root / "train.parquet")
-    assert Shards(folder, {"train": "train.parquet"}).bytes(0) == b"x"
+    assert ParquetDataset(folder, {"train": "train.parquet"}).bytes(0) == b"x"
     assert not (tmp_path / "ran").exists()
 
 
-def test_a_parquet_file_with_too_many_rows_is_refused(folder: Folder) -> None:
+def test_a_parquet_file_with_too_many_rows_is_refused(folder: DatasetFolder) -> None:
     """Check that a parquet file with more rows than the dataset has images is refused."""
     image = pa.array([None], pa.struct([("bytes", pa.binary()), ("path", pa.string())]))
     many = pa.table(
@@ -237,4 +237,4 @@ def test_a_parquet_file_with_too_many_rows_is_refused(folder: Folder) -> None:
     )
     pq.write_table(many, folder.root / "train.parquet")
     with pytest.raises(DataError, match=r"train\.parquet has 1000000 rows, but the dataset only \d+"):
-        Shards(folder, {"train": "train.parquet"})
+        ParquetDataset(folder, {"train": "train.parquet"})

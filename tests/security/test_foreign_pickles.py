@@ -21,8 +21,8 @@ from hypothesis import strategies as st
 from harness.core import restricted_pickle
 from harness.core.errors import ConfigError
 from harness.core.restricted_pickle import ARRAYS, PickleError, RefusedError, read_pickle
-from harness.interop.deepmind_pickle import HaikuError, read_haiku
-from harness.interop.torch_files import read_torch
+from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
+from harness.interop.torch_files import read_state_dict
 
 START, STOP = b"\x80\x04", b"."
 
@@ -80,8 +80,8 @@ def test_no_pickle_runs_code(way: str, tmp_path: Path) -> None:
     path.write_bytes(attacks(str(ran))[way])
     with pytest.raises(PickleError, match=r"asks for|uses|sets the state"):
         read_pickle(path, ARRAYS)
-    with pytest.raises(HaikuError, match="refused, and none of its code was run"):
-        read_haiku(path)
+    with pytest.raises(DeepMindCheckpointError, match="refused, and none of its code was run"):
+        read_deepmind_checkpoint(path)
     assert not ran.exists()
     assert np.dtype("f4").itemsize == 4
 
@@ -208,7 +208,7 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
     evil = {"w": Calls(os.system, f"touch {ran}")}
     torch.save(evil, path, _use_new_zipfile_serialization=False)
     with pytest.raises(ConfigError, match=r"asks for \w+\.system, which is not a tensor; refused"):
-        read_torch(path)
+        read_state_dict(path)
     with tarfile.open(path, "w") as tar:
         for member in ("sys_info", "pickle", "storages", "tensors"):
             content = pickle.dumps(evil)
@@ -216,7 +216,7 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
             info.size = len(content)
             tar.addfile(info, io.BytesIO(content))
     with pytest.raises(ConfigError, match=r"refused|not a file of torch\.save"):
-        read_torch(path)
+        read_state_dict(path)
     assert not ran.exists()
 
 
@@ -225,8 +225,8 @@ def test_small_torch_files_take_little_memory(tmp_path: Path) -> None:
     path = tmp_path / "bomb.pth"
     torch.save({"conv1.weight": torch.zeros(1).expand(1 << 40)}, path)
     with pytest.raises(ConfigError, match="claims more numbers than it holds"):
-        read_torch(path)
+        read_state_dict(path)
     with torch.sparse.check_sparse_tensor_invariants():
         torch.save({"w": torch.sparse_coo_tensor([[0]], [1.0], (1 << 40,))}, path)
     with pytest.raises(ConfigError, match=r"not a plain state dict|not a file of torch\.save"):
-        read_torch(path)
+        read_state_dict(path)

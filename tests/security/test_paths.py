@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from harness.cli import main
 from harness.config.declarations import named_file
 from harness.core.errors import ConfigError, DataError
-from harness.data.preparation.prepare import add_list, prepare
+from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, RecordError
@@ -58,7 +58,7 @@ def test_a_key_names_a_folder_below_the_runs(key: str) -> None:
 @given(NAMES)
 def test_unknown_dataset_names_are_refused(name: str) -> None:
     """Check that unknown dataset names are refused before a path is built from them."""
-    for use in (lambda: prepare(name, Path("/nowhere"), print), lambda: open_dataset(name, Path("/nowhere"))):
+    for use in (lambda: prepare_dataset(name, Path("/nowhere"), print), lambda: open_dataset(name, Path("/nowhere"))):
         with pytest.raises(DataError):
             use()
 
@@ -67,7 +67,7 @@ def test_unknown_dataset_names_are_refused(name: str) -> None:
 def test_names_of_lists_cannot_contain_a_path(name: str) -> None:
     """Check that the name of a list of images cannot contain a path, as in `--list ../../x=FILE`."""
     with pytest.raises(DataError):
-        add_list("digits", Path("/nowhere"), name, Path("/nowhere/list.txt"), print)
+        add_image_list("digits", Path("/nowhere"), name, Path("/nowhere/list.txt"), print)
 
 
 @given(NAMES)
@@ -123,7 +123,7 @@ def test_files_are_writable_by_others_only_if_the_umask_allows_it(tmp_path: Path
         runs = Runs(tmp_path / "runs")
         runs.write(Record(key="a", **FACTS))
         MetricLog(runs.folder("a") / "spool.jsonl").append(1, {"loss": 1.0})
-        prepare("digits", tmp_path / "data", lambda _: None)
+        prepare_dataset("digits", tmp_path / "data", lambda _: None)
     finally:
         os.umask(before)
     made = list(tmp_path.rglob("*"))

@@ -10,11 +10,11 @@ import pytest
 import torch
 
 from harness.config.expand import expand
-from harness.data.augmentation.augment import by_torch
+from harness.data.augmentation.augment import make_views_torch
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_taps
-from harness.data.augmentation.random_params import draw
-from harness.data.readers.digits import digits
+from harness.data.augmentation.random_params import draw_view_params
+from harness.data.readers.digits import read_digits
 from harness.specs.pretraining import Pretrain
 from harness.specs.views import SMALLEST_BLURRED
 
@@ -37,8 +37,12 @@ def views_of(spec: Pretrain, pixels: torch.Tensor) -> torch.Tensor:
     size, index, (height, width) = spec.data.image_size, np.arange(len(pixels)), pixels.shape[1:3]
     made = []
     for number, view in enumerate((spec.data.views.first, spec.data.views.second)):
-        draws = draw(view, seed=0, epoch=index * 0, index=index, view_number=number, height=height, width=width)
-        made.append(by_torch(crop_and_resize(pixels, draws, size), draws, (0.0,) * 3, (1.0,) * 3, torch.float64))
+        draws = draw_view_params(
+            view, seed=0, epoch=index * 0, index=index, view_number=number, height=height, width=width
+        )
+        made.append(
+            make_views_torch(crop_and_resize(pixels, draws, size), draws, (0.0,) * 3, (1.0,) * 3, torch.float64)
+        )
     return torch.stack(made)
 
 
@@ -48,7 +52,7 @@ def views_of(spec: Pretrain, pixels: torch.Tensor) -> torch.Tensor:
 def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, conditions: int) -> None:
     """Check that `condition` is equal for two rows of Table 17 if and only if their augmented images are equal."""
     if dataset == "digits":
-        source = digits()
+        source = read_digits()
         pixels = torch.from_numpy(np.stack([source.image(number) for number in range(IMAGES)]))
     else:
         pixels = torch.randint(0, 256, (IMAGES, 24, 24, 3), generator=torch.Generator().manual_seed(0)).byte()

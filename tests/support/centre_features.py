@@ -8,7 +8,7 @@ from torch import Tensor
 
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.random_params import centre
+from harness.data.augmentation.random_params import centre_crop_params
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
@@ -16,10 +16,10 @@ from harness.models.resnet import ResNet
 
 def features_of(split: str, digits: Dataset, network: ResNet, size: int) -> tuple[Tensor, np.ndarray]:
     """Return features and labels for the centre crops of a split, read without the data loader."""
-    beton, indices = Beton(digits.beton(split)), digits.indices(split)
+    beton, indices = Beton(digits.beton_path(split)), digits.positions(split)
     pixels = torch.from_numpy(beton.pixels(indices))
     height, width = (np.full(len(indices), side) for side in pixels.shape[1:3])
-    draws = centre(height, width)
-    view = augment.views(crop_and_resize(pixels, draws, size), draws, digits.mean, digits.std)
+    draws = centre_crop_params(height, width)
+    view = augment.make_views(crop_and_resize(pixels, draws, size), draws, digits.mean, digits.std)
     with torch.no_grad():
         return network.eval()(view), beton.labels[indices]

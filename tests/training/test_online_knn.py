@@ -26,7 +26,7 @@ SPEC, ONE = pretrain(BYOL, epochs=1), Ranks.join(8, 8)
 
 def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
     """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
-    few = replace(digits, excerpt=80)  # 80 images of each of the two splits are 20 updates
+    few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates
     ended = []
     for name, knn in (("alone", None), ("watched", online_knn(SPEC, few, ONE, pytest.fail))):
         task = Pretraining(SPEC, few, ONE, online_knn=knn)
@@ -74,4 +74,4 @@ def test_the_images_of_a_measurement(
     encoder, seen = ResNet("resnet_tiny"), []
     encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
     online_knn(SPEC, digits, ONE, pytest.fail)(encoder)
-    assert sum(seen) == bank + len(digits.indices("valid"))
+    assert sum(seen) == bank + len(digits.positions("valid"))

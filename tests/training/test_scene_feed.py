@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from torch import Tensor
 
-from harness.data.loading.sampler import Stream
-from harness.data.preparation.prepare import prepare
+from harness.data.loading.sampler import ShuffledEpochs
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.training import batches
 from harness.training.batch_plan import BatchPlan
@@ -20,7 +20,7 @@ BATCH, TOTAL = 8, 20  # 20 updates of 8 images are more than one epoch of 120 im
 @pytest.fixture(scope="module")
 def voc2012(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
     directory = tmp_path_factory.mktemp("scenes")
-    prepare("voc2012-stand-in", directory, lambda _: None)
+    prepare_dataset("voc2012-stand-in", directory, lambda _: None)
     return open_dataset("voc2012-stand-in", directory)
 
 
@@ -42,9 +42,9 @@ def seen(dataset: Dataset, plan: BatchPlan, first: int = 0) -> list[list[tuple[i
 def test_every_image_appears_once_per_epoch(voc2012: Dataset) -> None:
     """Check that every image appears once per epoch, in the order that the sampler defines."""
     found = [one for batch in seen(voc2012, BatchPlan(BATCH, BATCH)) for one in batch]
-    epochs, places = Stream(120, 5).locate(np.arange(TOTAL * BATCH))
-    assert found == list(zip(epochs.tolist(), voc2012.numbers("train")[places].tolist(), strict=True))
-    assert {number for epoch, number in found if epoch == 0} == set(voc2012.numbers("train").tolist())
+    epochs, places = ShuffledEpochs(120, 5).locate(np.arange(TOTAL * BATCH))
+    assert found == list(zip(epochs.tolist(), voc2012.image_numbers("train")[places].tolist(), strict=True))
+    assert {number for epoch, number in found if epoch == 0} == set(voc2012.image_numbers("train").tolist())
 
 
 @pytest.mark.parametrize("statistics", [BATCH, 2, 1])

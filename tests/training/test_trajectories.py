@@ -18,7 +18,7 @@ import pytest
 import torch
 
 from harness.config.expand import expand
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
@@ -112,7 +112,7 @@ def _write() -> None:
     torch.set_num_threads(1)  # one thread and double precision, as in the tests
     torch.set_default_dtype(torch.float64)
     with tempfile.TemporaryDirectory() as folder:
-        prepare("digits", Path(folder), lambda _: None)
+        prepare_dataset("digits", Path(folder), lambda _: None)
         dataset = open_dataset("digits", Path(folder))
         golden: dict[str, dict[str, Trajectory]] = {table: {} for table in TABLES}
         for (table, cell), spec in cells().items():

@@ -13,51 +13,51 @@ import torch
 from torch import Tensor
 
 from harness.core.devices import copied_together
-from harness.data.augmentation.filters import KEYS_A, KEYS_STEPS
-from harness.data.augmentation.random_params import Draws
+from harness.data.augmentation.filters import BICUBIC_A, BICUBIC_TABLE_STEPS
+from harness.data.augmentation.random_params import ViewParams
 
 
-def crop_and_resize(pixels: Tensor, draws: Draws, size: int) -> Tensor:
-    """Cut the crop boxes in `draws` from uint8 images in NHWC layout, and resize each to `size` x `size` pixels."""
-    if pixels.device.type == "cpu" and (compiled := _compiled_crop()):
-        boxes = np.stack([draws.top, draws.left, draws.height, draws.width, draws.flip.astype(np.int64)], axis=1)
+def crop_and_resize(pixels: Tensor, params: ViewParams, size: int) -> Tensor:
+    """Cut the crop boxes in `params` from uint8 images in NHWC layout, and resize each to `size` x `size` pixels."""
+    if pixels.device.type == "cpu" and (compiled := _numba_crop_batch()):
+        boxes = np.stack([params.top, params.left, params.height, params.width, params.flip.astype(np.int64)], axis=1)
         out = np.empty((len(pixels), size, size, 3), np.uint8)
         compiled(pixels.contiguous().numpy(), boxes, out)
         return torch.from_numpy(out)
     return (
-        crop_and_resize_float(pixels, draws, size).mul_(255).round_().to(torch.uint8).permute(0, 2, 3, 1).contiguous()
+        crop_and_resize_float(pixels, params, size).mul_(255).round_().to(torch.uint8).permute(0, 2, 3, 1).contiguous()
     )
 
 
 @functools.cache
-def _compiled_crop() -> Callable[..., None] | None:
+def _numba_crop_batch() -> Callable[..., None] | None:
     """Return the function for cropping a batch that numba compiles; None if numba is not installed."""
     try:
         from harness.data.augmentation import crop_numba  # noqa: PLC0415 - imports numba, which GPUs do not need
     except ImportError:
         return None
-    return crop_numba.crop_all
+    return crop_numba.crop_batch
 
 
-def crop_and_resize_float(pixels: Tensor, draws: Draws, size: int) -> Tensor:
-    """Return crops as floats in [0, 1], resized bicubically without antialiasing; `draws` holds the crop boxes.
+def crop_and_resize_float(pixels: Tensor, params: ViewParams, size: int) -> Tensor:
+    """Return crops as floats in [0, 1], resized bicubically without antialiasing; `params` holds the crop boxes.
 
     Bicubic resizing is linear and separable: a crop is the matrix product rows @ image @ columns^T, where `rows` and
     `columns` hold the resizing weights of the two axes. A horizontal flip reverses the order of the columns.
     """
     batch, height, width, channels = pixels.shape
     names = ("top", "height", "left", "width", "flip")
-    on = copied_together({name: getattr(draws, name) for name in names}, pixels.device)
-    rows = _resize(on["top"], on["height"], height, size)
-    columns = _resize(on["left"], on["width"], width, size)
-    columns = torch.where(on["flip"][:, None, None], columns.flip(1), columns)
+    on_device = copied_together({name: getattr(params, name) for name in names}, pixels.device)
+    rows = _resize_weights(on_device["top"], on_device["height"], height, size)
+    columns = _resize_weights(on_device["left"], on_device["width"], width, size)
+    columns = torch.where(on_device["flip"][:, None, None], columns.flip(1), columns)
     x = torch.bmm(rows, pixels.reshape(batch, height, width * channels).float())
     x = x.view(batch, size, width, channels).permute(0, 3, 1, 2).reshape(batch, channels * size, width)
     x = torch.bmm(x, columns.transpose(1, 2))
     return x.view(batch, channels, size, size).div_(255).clamp_(0, 1)
 
 
-def _resize(start: Tensor, length: Tensor, source: int, size: int) -> Tensor:
+def _resize_weights(start: Tensor, length: Tensor, source: int, size: int) -> Tensor:
     """Return weights (batch, size, source) that resize `length` pixels of an axis, starting at `start`, to `size`.
 
     The weights come from the cubic convolution kernel of Keys (1981) with a = -1/2. Output pixel i is a weighted sum of
@@ -69,16 +69,16 @@ def _resize(start: Tensor, length: Tensor, source: int, size: int) -> Tensor:
     first = centres.floor()
     taps = first.long()[..., None] + torch.arange(-1, 3, device=device)
     inside = (taps >= 0) & (taps < extent[..., None])
-    between = ((centres - first) * KEYS_STEPS).round() / KEYS_STEPS
-    weights = _keys(between[..., None] - torch.arange(-1, 3, device=device)) * inside
+    between = ((centres - first) * BICUBIC_TABLE_STEPS).round() / BICUBIC_TABLE_STEPS
+    weights = _cubic_kernel(between[..., None] - torch.arange(-1, 3, device=device)) * inside
     weights = weights / weights.sum(-1, keepdim=True)
     where = (taps + begin[..., None]).clamp_(0, source - 1)
     return torch.zeros(len(start), size, source, device=device).scatter_add_(2, where, weights.float())
 
 
-def _keys(offset: Tensor) -> Tensor:
+def _cubic_kernel(offset: Tensor) -> Tensor:
     """Return the value of the cubic convolution kernel of Keys (1981) at distances of at most 2 pixels."""
     d = offset.abs()
-    near = ((KEYS_A + 2) * d - (KEYS_A + 3)) * d * d + 1
-    far = KEYS_A * (((d - 5) * d + 8) * d - 4)
+    near = ((BICUBIC_A + 2) * d - (BICUBIC_A + 3)) * d * d + 1
+    far = BICUBIC_A * (((d - 5) * d + 8) * d - 4)
     return torch.where(d <= 1, near, far)

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.augmentation.filters import KEYS_A, KEYS_STEPS
+from harness.data.augmentation.filters import BICUBIC_A, BICUBIC_TABLE_STEPS
 from harness.data.native import simd
 from harness.data.native.jit_cache import kernel
 
@@ -21,8 +21,8 @@ try:
 except ImportError:  # turbojpeg is needed only for `decode_and_crop`
     turbojpeg = None  # type: ignore[assignment]
 
-ROWS = 4  # number of output rows that are computed together
-GROUP = 4  # number of neighbouring source pixels that are blended together
+ROWS_AT_ONCE = 4  # number of output rows that are computed together
+PIXELS_AT_ONCE = 4  # number of neighbouring source pixels that are blended together
 # resizing may read this many columns to the left and right of the crop, but their weights are zero
 _BEFORE, _AFTER = 2, 2
 
@@ -32,7 +32,9 @@ _Integers = NDArray[np.int64]
 
 
 @kernel
-def crop(pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bool, out: NDArray[Any]) -> None:
+def crop_and_resize(
+    pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bool, out: NDArray[Any]
+) -> None:
     """Cut a box from an image with 3 or 4 bytes per pixel, and resize it to the size of `out`.
 
     If `out` has the type uint8, it receives rounded values. If `out` has the type float32, it receives unrounded values
@@ -44,25 +46,27 @@ def crop(pixels: _Bytes, top: int, left: int, height: int, width: int, flip: boo
         raise ValueError("a crop's box reaches beyond its image")
     if out.shape[0] != out.shape[1] or out.shape[2] != 3 or not 3 <= pixels.shape[2] <= 4:
         raise ValueError("a crop must be square with 3 channels, and the image must have 3 or 4 bytes per pixel")
-    if pixels.shape[1] < GROUP:
-        _crop(_widened(pixels), top, left, height, width, bool(flip), out)
+    if pixels.shape[1] < PIXELS_AT_ONCE:
+        _crop(_pad_columns(pixels), top, left, height, width, bool(flip), out)
     else:
         _crop(pixels, top, left, height, width, bool(flip), out)
 
 
-def crop_float(pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bool, size: int) -> _Floats:
+def crop_and_resize_float(
+    pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bool, size: int
+) -> _Floats:
     """Return a crop of `size` x `size` pixels as floats in [0, 1], which are not rounded."""
     out = np.empty((size, size, 3), np.float32)
-    crop(pixels, top, left, height, width, flip, out)
+    crop_and_resize(pixels, top, left, height, width, flip, out)
     return out
 
 
 @kernel
-def crop_all(pixels: _Bytes, boxes: _Integers, out: _Bytes) -> None:
+def crop_batch(pixels: _Bytes, boxes: _Integers, out: _Bytes) -> None:
     """Cut one box (top, left, height, width, flip) from each image of a batch and resize it."""
     for i in range(len(pixels)):
         box = boxes[i]
-        crop(pixels[i], box[0], box[1], box[2], box[3], box[4], out[i])
+        crop_and_resize(pixels[i], box[0], box[1], box[2], box[3], box[4], out[i])
 
 
 @kernel
@@ -79,30 +83,32 @@ def decode_and_crop(
         pixels = scratch[: height * width * 4].reshape(height, width, 4)
         for i in range(len(boxes)):
             box = boxes[i]
-            crop(pixels, box[0], box[1], box[2], box[3], box[4], out[i])
+            crop_and_resize(pixels, box[0], box[1], box[2], box[3], box[4], out[i])
     return status
 
 
 @kernel
 def _crop(pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bool, out: NDArray[Any]) -> None:
     size = len(out)
-    row_taps, row_weights = _taps(height, size, False)
-    taps, weights = _taps(width, size, flip)
-    begin = min(left, pixels.shape[1] - GROUP)  # pixels are read in groups, and a whole group must lie inside the image
-    end = max(left + width, begin + GROUP)
+    row_taps, row_weights = _resize_taps(height, size, False)
+    taps, weights = _resize_taps(width, size, flip)
+    begin = min(
+        left, pixels.shape[1] - PIXELS_AT_ONCE
+    )  # pixels are read in groups, and a whole group must lie inside the image
+    end = max(left + width, begin + PIXELS_AT_ONCE)
     taps += _BEFORE + left - begin
-    blended = _aligned((_BEFORE + end - begin + _AFTER) * simd.LANES)
-    for first in range(0, size, ROWS):
-        for r in range(ROWS):
-            # if `size` is not a multiple of ROWS, the last row is computed more than once
+    blended = _aligned_zeros((_BEFORE + end - begin + _AFTER) * simd.LANES)
+    for first in range(0, size, ROWS_AT_ONCE):
+        for r in range(ROWS_AT_ONCE):
+            # if `size` is not a multiple of ROWS_AT_ONCE, the last row is computed more than once
             row = min(first + r, size - 1)
-            places = _row_places(pixels, top, height, row_taps[row])
+            places = _row_offsets(pixels, top, height, row_taps[row])
             _blend_rows(pixels, places, row_weights[row], begin, end, blended, r)
         _blend_columns(blended, taps, weights, first, out)
 
 
 @kernel
-def _row_places(pixels: _Bytes, top: int, height: int, tap: int) -> tuple[int, int, int, int]:
+def _row_offsets(pixels: _Bytes, top: int, height: int, tap: int) -> tuple[int, int, int, int]:
     """Return where four neighbouring source rows start in memory; the first of them has the number `tap`.
 
     Rows outside the crop have no weight, so the nearest row of the crop is read in their place.
@@ -124,18 +130,18 @@ def _blend_rows(
     a, b, c, d = places
     w0, w1 = simd.splat(weights[0]), simd.splat(weights[1])
     w2, w3 = simd.splat(weights[2]), simd.splat(weights[3])
-    for start in range(begin, end, GROUP):
-        x = min(start, end - GROUP)
+    for start in range(begin, end, PIXELS_AT_ONCE):
+        x = min(start, end - PIXELS_AT_ONCE)
         at = x * pixels.shape[2]
-        total = simd.multiply(_load(pixels, a + at), w0)
-        total = simd.multiply_add(_load(pixels, b + at), w1, total)
-        total = simd.multiply_add(_load(pixels, c + at), w2, total)
-        total = simd.multiply_add(_load(pixels, d + at), w3, total)
+        total = simd.multiply(_load_pixels(pixels, a + at), w0)
+        total = simd.multiply_add(_load_pixels(pixels, b + at), w1, total)
+        total = simd.multiply_add(_load_pixels(pixels, c + at), w2, total)
+        total = simd.multiply_add(_load_pixels(pixels, d + at), w3, total)
         simd.scatter(out, (_BEFORE + x - begin) * simd.LANES + 4 * row, total)
 
 
 @kernel
-def _load(pixels: _Bytes, start: int) -> Any:
+def _load_pixels(pixels: _Bytes, start: int) -> Any:
     """Load a group of pixels as floats; every fourth value is unused, because a pixel has only three colours."""
     if pixels.shape[2] == 3:
         return simd.load_rgb(pixels, start)
@@ -163,7 +169,7 @@ def _blend_columns(blended: _Floats, taps: _Integers, weights: _Floats, first: i
 
 
 @kernel
-def _taps(length: int, size: int, flip: bool) -> tuple[_Integers, _Floats]:
+def _resize_taps(length: int, size: int, flip: bool) -> tuple[_Integers, _Floats]:
     """For each output pixel, return the first of the four source pixels around it, and the weights of all four.
 
     Source pixels outside the crop have the weight 0.
@@ -173,12 +179,12 @@ def _taps(length: int, size: int, flip: bool) -> tuple[_Integers, _Floats]:
     for i in range(size):
         centre = (i + 0.5) * (length / size) - 0.5
         start = int(np.floor(centre)) - 1
-        between = np.rint((centre - np.floor(centre)) * KEYS_STEPS) / KEYS_STEPS
+        between = np.rint((centre - np.floor(centre)) * BICUBIC_TABLE_STEPS) / BICUBIC_TABLE_STEPS
         at = size - 1 - i if flip else i
         first[at] = start
         total = 0.0
         for k in range(4):
-            weight = _keys(abs(between + 1 - k)) if 0 <= start + k < length else 0.0
+            weight = _cubic_kernel(abs(between + 1 - k)) if 0 <= start + k < length else 0.0
             weights[at, k] = weight
             total += weight
         for k in range(4):
@@ -187,25 +193,25 @@ def _taps(length: int, size: int, flip: bool) -> tuple[_Integers, _Floats]:
 
 
 @kernel
-def _keys(d: float) -> float:
+def _cubic_kernel(d: float) -> float:
     if d <= 1:
-        return ((KEYS_A + 2) * d - (KEYS_A + 3)) * d * d + 1
-    return KEYS_A * (((d - 5) * d + 8) * d - 4)
+        return ((BICUBIC_A + 2) * d - (BICUBIC_A + 3)) * d * d + 1
+    return BICUBIC_A * (((d - 5) * d + 8) * d - 4)
 
 
 @kernel
-def _aligned(count: int) -> _Floats:
+def _aligned_zeros(count: int) -> _Floats:
     """Allocate zeros that start at a cache line, because reading across the end of a cache line takes twice as long."""
-    room = np.zeros(count + simd.LANES, np.float32)
-    skip = (-room.ctypes.data // 4) % simd.LANES
-    return room[skip : skip + count]
+    buffer = np.zeros(count + simd.LANES, np.float32)
+    skip = (-buffer.ctypes.data // 4) % simd.LANES
+    return buffer[skip : skip + count]
 
 
 @kernel
-def _widened(pixels: _Bytes) -> _Bytes:
+def _pad_columns(pixels: _Bytes) -> _Bytes:
     """Add columns of zeros to a narrow image, so that a whole group of pixels can be read."""
     height, width, channels = pixels.shape
-    wide = np.zeros((height, GROUP, channels), np.uint8)
+    wide = np.zeros((height, PIXELS_AT_ONCE, channels), np.uint8)
     for row in range(height):  # numba would compile `wide[:, :width] = pixels` for ten seconds
         for column in range(width):
             for channel in range(channels):

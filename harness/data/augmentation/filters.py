@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-LUMA = (0.2989, 0.587, 0.114)
-KEYS_A = -0.5
+LUMA_WEIGHTS = (0.2989, 0.587, 0.114)
+BICUBIC_A = -0.5
 # The resizing kernel is tabulated at this many positions between two pixels, as in TensorFlow, which the paper used.
-KEYS_STEPS = 1024
+BICUBIC_TABLE_STEPS = 1024
 
 
 def blur_taps(size: int) -> int:

@@ -30,7 +30,7 @@ def _multiply(a: Bits, b: np.uint64) -> tuple[Bits, Bits]:
     return a_high * b_high + (middle >> _HALF) + (carry >> _HALF), a * b
 
 
-def bits(counter: tuple[Words, Words, Words, Words], key: tuple[int, int]) -> Bits:
+def random_words(counter: tuple[Words, Words, Words, Words], key: tuple[int, int]) -> Bits:
     """Return four random words for each counter, as an array (..., 4).
 
     `counter` holds the four 64-bit words of each counter, least significant word first, as arrays that broadcast
@@ -46,6 +46,6 @@ def bits(counter: tuple[Words, Words, Words, Words], key: tuple[int, int]) -> Bi
     return np.stack([c0, c1, c2, c3], axis=-1)
 
 
-def uniforms(words: Bits) -> NDArray[np.float64]:
+def to_uniform(words: Bits) -> NDArray[np.float64]:
     """Convert random words to numbers in [0, 1); only the upper 53 bits are used, because a float64 holds no more."""
     return (words >> np.uint64(11)).astype(np.float64) * 2.0**-53

@@ -14,35 +14,35 @@ import torch
 from torch import Tensor
 from torchvision.transforms.v2 import functional as F
 
-from harness.data.augmentation.random_params import LEVELS, Draws
+from harness.data.augmentation.random_params import RANDAUGMENT_LEVELS, ViewParams
 
 # a function of images (B, 3, H, W) and the strength of the change, whose sign gives the direction
 Operation = Callable[[Tensor, int], Tensor]
-SHEAR, SHIFT, TURN, CHANGE = (
+MAX_SHEAR, MAX_SHIFT, MAX_ROTATION_DEGREES, MAX_COLOUR_CHANGE = (
     0.3,
     150 / 331,
     30.0,
     0.9,
 )  # largest shear (as a tangent), shift (as a fraction of the side), rotation (in degrees), and colour change (factor)
-POSTERIZED = 4  # largest number of bits that are removed from a value
+MAX_POSTERIZE_BITS = 4  # largest number of bits that are removed from a value
 
 
-def randaugment(crops: Tensor, draws: Draws) -> Tensor:
+def randaugment(crops: Tensor, params: ViewParams) -> Tensor:
     """Apply to each crop in a batch (B, H, W, 3) the operations that were randomly selected for it.
 
     Images with the same operation and strength are processed together.
     """
     images = crops.permute(0, 3, 1, 2).clone()
-    for operations, levels in zip(draws.operations.T, draws.levels.T, strict=True):
+    for operations, levels in zip(params.operations.T, params.levels.T, strict=True):
         for number, level in sorted(set(zip(operations.tolist(), levels.tolist(), strict=True))):
             rows = np.flatnonzero((operations == number) & (levels == level))
             images[rows] = OPERATIONS[number](images[rows], level)
     return images.permute(0, 2, 3, 1).contiguous()
 
 
-def _of(most: float, level: int) -> float:
+def _magnitude(most: float, level: int) -> float:
     """Return level / 30 times the largest value `most`, in single precision as in torchvision."""
-    return math.copysign(float(torch.linspace(0, most, LEVELS + 1)[abs(level)]), level)
+    return math.copysign(float(torch.linspace(0, most, RANDAUGMENT_LEVELS + 1)[abs(level)]), level)
 
 
 def _shear(images: Tensor, x: float = 0.0, y: float = 0.0) -> Tensor:
@@ -61,17 +61,17 @@ def _shift(images: Tensor, x: float = 0.0, y: float = 0.0) -> Tensor:
 # The operations are in torchvision's order. Append new operations at the end.
 OPERATIONS: tuple[Operation, ...] = (
     lambda images, _: images,
-    lambda images, level: _shear(images, x=_of(SHEAR, level)),
-    lambda images, level: _shear(images, y=_of(SHEAR, level)),
-    lambda images, level: _shift(images, x=_of(SHIFT * images.shape[3], level)),
-    lambda images, level: _shift(images, y=_of(SHIFT * images.shape[2], level)),
-    lambda images, level: F.rotate(images, _of(TURN, level)),
-    lambda images, level: F.adjust_brightness(images, 1 + _of(CHANGE, level)),
-    lambda images, level: F.adjust_saturation(images, 1 + _of(CHANGE, level)),
-    lambda images, level: F.adjust_contrast(images, 1 + _of(CHANGE, level)),
-    lambda images, level: F.adjust_sharpness(images, 1 + _of(CHANGE, level)),
-    lambda images, level: F.posterize(images, 8 - round(POSTERIZED * abs(level) / LEVELS)),
-    lambda images, level: F.solarize(images, 255 * (1 - abs(level) / LEVELS)),
+    lambda images, level: _shear(images, x=_magnitude(MAX_SHEAR, level)),
+    lambda images, level: _shear(images, y=_magnitude(MAX_SHEAR, level)),
+    lambda images, level: _shift(images, x=_magnitude(MAX_SHIFT * images.shape[3], level)),
+    lambda images, level: _shift(images, y=_magnitude(MAX_SHIFT * images.shape[2], level)),
+    lambda images, level: F.rotate(images, _magnitude(MAX_ROTATION_DEGREES, level)),
+    lambda images, level: F.adjust_brightness(images, 1 + _magnitude(MAX_COLOUR_CHANGE, level)),
+    lambda images, level: F.adjust_saturation(images, 1 + _magnitude(MAX_COLOUR_CHANGE, level)),
+    lambda images, level: F.adjust_contrast(images, 1 + _magnitude(MAX_COLOUR_CHANGE, level)),
+    lambda images, level: F.adjust_sharpness(images, 1 + _magnitude(MAX_COLOUR_CHANGE, level)),
+    lambda images, level: F.posterize(images, 8 - round(MAX_POSTERIZE_BITS * abs(level) / RANDAUGMENT_LEVELS)),
+    lambda images, level: F.solarize(images, 255 * (1 - abs(level) / RANDAUGMENT_LEVELS)),
     lambda images, _: F.autocontrast(images),
     lambda images, _: F.equalize(images),
 )

@@ -22,12 +22,13 @@ Integers = NDArray[np.int64]
 Floats = NDArray[np.float64]
 Booleans = NDArray[np.bool_]
 
-_VIEW = 2  # part of the key of the random number generator, so that views and shuffling use different random numbers
-ASPECT = (3 / 4, 4 / 3)  # the paper's range for the ratio between the width and the height of a crop
-CENTRE = (7, 8)  # evaluation uses 224/256 of the shorter side of an image
-OPERATIONS = 14  # number of operations in RandAugment
-LEVELS = 30  # number of magnitude levels in RandAugment
-ORDERS = np.array(list(permutations(range(4))), dtype=np.int64)
+# part of the key of the random number generator, so that views and shuffling use different random numbers
+_VIEW_KEY = 2
+ASPECT_RATIO_RANGE = (3 / 4, 4 / 3)  # the paper's range for the ratio between the width and the height of a crop
+CENTRE_CROP_FRACTION = (7, 8)  # evaluation uses 224/256 of the shorter side of an image
+RANDAUGMENT_OPERATIONS = 14  # number of operations in RandAugment
+RANDAUGMENT_LEVELS = 30  # number of magnitude levels in RandAugment
+JITTER_ORDERS = np.array(list(permutations(range(4))), dtype=np.int64)
 
 
 @unique
@@ -58,12 +59,12 @@ class DrawIndex(IntEnum):
     SECOND_OPERATION_SIGN = auto()
 
 
-FIRST_AND_SECOND = [DrawIndex.OPERATION, DrawIndex.SECOND_OPERATION]
-THEIR_SIGNS = [DrawIndex.OPERATION_SIGN, DrawIndex.SECOND_OPERATION_SIGN]
+OPERATION_DRAWS = [DrawIndex.OPERATION, DrawIndex.SECOND_OPERATION]
+OPERATION_SIGN_DRAWS = [DrawIndex.OPERATION_SIGN, DrawIndex.SECOND_OPERATION_SIGN]
 
 
 @dataclass(frozen=True)
-class Draws:
+class ViewParams:
     """The augmentation parameters of a batch: an array for each parameter, with one entry per image.
 
     Crop boxes are in pixels of the original image. `brightness` and `hue` are offsets, `contrast` and `saturation` are
@@ -92,7 +93,7 @@ class Draws:
     levels: Integers
 
 
-def draw(
+def draw_view_params(
     view: View,
     *,
     seed: int,
@@ -101,19 +102,19 @@ def draw(
     view_number: int,
     height: np.ndarray | int,
     width: np.ndarray | int,
-) -> Draws:
+) -> ViewParams:
     """Draw the parameters of one view for each image of a batch.
 
     The image at position i of the batch has the number `index[i]` in the dataset, is used in epoch `epoch[i]`, and has
     `height` x `width` pixels.
     """
-    u = _words(seed, epoch, index, view_number)
+    u = _draw_uniforms(seed, epoch, index, view_number)
 
     def between(slot: DrawIndex, low: float, high: float) -> Floats:
         return low + (high - low) * u[:, slot]
 
-    top, left, crop_height, crop_width = _boxes(view.crop_area, u, height, width)
-    return Draws(
+    top, left, crop_height, crop_width = _draw_boxes(view.crop_area, u, height, width)
+    return ViewParams(
         top=top,
         left=left,
         height=crop_height,
@@ -124,17 +125,17 @@ def draw(
         contrast=between(DrawIndex.CONTRAST, 1 - view.contrast, 1 + view.contrast),
         saturation=between(DrawIndex.SATURATION, 1 - view.saturation, 1 + view.saturation),
         hue=between(DrawIndex.HUE, -view.hue, view.hue),
-        order=ORDERS[(u[:, DrawIndex.ORDER] * len(ORDERS)).astype(np.int64)],
+        order=JITTER_ORDERS[(u[:, DrawIndex.ORDER] * len(JITTER_ORDERS)).astype(np.int64)],
         grayscale=u[:, DrawIndex.GRAYSCALE] < view.grayscale,
         blur=u[:, DrawIndex.BLUR] < view.blur,
         sigma=between(DrawIndex.SIGMA, *view.blur_sigma),
         solarize=u[:, DrawIndex.SOLARIZE] < view.solarize,
-        operations=(u[:, FIRST_AND_SECOND[: view.operations]] * OPERATIONS).astype(np.int64),
-        levels=np.where(u[:, THEIR_SIGNS[: view.operations]] < 0.5, view.magnitude, -view.magnitude),
+        operations=(u[:, OPERATION_DRAWS[: view.operations]] * RANDAUGMENT_OPERATIONS).astype(np.int64),
+        levels=np.where(u[:, OPERATION_SIGN_DRAWS[: view.operations]] < 0.5, view.magnitude, -view.magnitude),
     )
 
 
-def crop_flip(crop_area: tuple[float, float], flip: float) -> View:
+def crop_flip_view(crop_area: tuple[float, float], flip: float) -> View:
     """Return the view settings for training classifiers: a random crop and flip, and no other operation."""
     return View(
         crop_area=crop_area,
@@ -151,33 +152,35 @@ def crop_flip(crop_area: tuple[float, float], flip: float) -> View:
     )
 
 
-def centre(height: np.ndarray, width: np.ndarray) -> Draws:
+def centre_crop_params(height: np.ndarray, width: np.ndarray) -> ViewParams:
     """Return parameters that only cut out the central square, whose side is 224/256 of the image's shorter side.
 
     As in DeepMind's released code, the side of the square is rounded down and its offset is rounded up. The square is
     resized only once, to its final size.
     """
-    return _middle(np.minimum(height, width) * CENTRE[0] // CENTRE[1], height, width)
+    return _central_square(
+        np.minimum(height, width) * CENTRE_CROP_FRACTION[0] // CENTRE_CROP_FRACTION[1], height, width
+    )
 
 
-def centre_whole(height: np.ndarray, width: np.ndarray) -> Draws:
+def largest_square_params(height: np.ndarray, width: np.ndarray) -> ViewParams:
     """Return parameters that only cut out the largest central square of each image.
 
     The square is resized only once, to its final size. The result is the same as when the whole image is resized first
     and then cropped.
     """
-    return _middle(np.minimum(height, width), height, width)
+    return _central_square(np.minimum(height, width), height, width)
 
 
-def _middle(side: Integers, height: np.ndarray, width: np.ndarray) -> Draws:
-    return unchanged((height - side + 1) // 2, (width - side + 1) // 2, side, side)
+def _central_square(side: Integers, height: np.ndarray, width: np.ndarray) -> ViewParams:
+    return crop_only_params((height - side + 1) // 2, (width - side + 1) // 2, side, side)
 
 
-def unchanged(top: Integers, left: Integers, height: Integers, width: Integers) -> Draws:
+def crop_only_params(top: Integers, left: Integers, height: Integers, width: Integers) -> ViewParams:
     """Return parameters that cut these boxes from the images and apply no other operation."""
     batch = len(top)
     zeros, ones, never = np.zeros(batch), np.ones(batch), np.zeros(batch, dtype=bool)
-    return Draws(
+    return ViewParams(
         top=top,
         left=left,
         height=height,
@@ -188,7 +191,7 @@ def unchanged(top: Integers, left: Integers, height: Integers, width: Integers) 
         contrast=ones,
         saturation=ones,
         hue=zeros,
-        order=np.tile(ORDERS[0], (batch, 1)),
+        order=np.tile(JITTER_ORDERS[0], (batch, 1)),
         grayscale=never,
         blur=never,
         sigma=ones,
@@ -198,7 +201,7 @@ def unchanged(top: Integers, left: Integers, height: Integers, width: Integers) 
     )
 
 
-def _words(seed: int, epoch: np.ndarray, index: np.ndarray, view_number: int) -> Floats:
+def _draw_uniforms(seed: int, epoch: np.ndarray, index: np.ndarray, view_number: int) -> Floats:
     """Return uniform random numbers, with a row for each image and a column for each member of `DrawIndex`."""
     blocks = -(-len(DrawIndex) // 4)
     counter = (
@@ -207,11 +210,11 @@ def _words(seed: int, epoch: np.ndarray, index: np.ndarray, view_number: int) ->
         np.asarray(index).astype(np.uint64)[:, None],
         np.asarray(epoch).astype(np.uint64)[:, None],
     )
-    words = philox.bits(counter, (seed, _VIEW))
-    return philox.uniforms(words.reshape(len(words), 4 * blocks))
+    words = philox.random_words(counter, (seed, _VIEW_KEY))
+    return philox.to_uniform(words.reshape(len(words), 4 * blocks))
 
 
-def _boxes(
+def _draw_boxes(
     crop_area: tuple[float, float], u: Floats, height: np.ndarray | int, width: np.ndarray | int
 ) -> tuple[Integers, Integers, Integers, Integers]:
     """Draw crop boxes; their areas and the logarithms of their aspect ratios are uniformly distributed.
@@ -222,7 +225,7 @@ def _boxes(
     height, width = np.asarray(height), np.asarray(width)
     low, high = crop_area
     area = (low + (high - low) * u[:, DrawIndex.AREA]) * (height * width)
-    shortest, longest = np.log(ASPECT)
+    shortest, longest = np.log(ASPECT_RATIO_RANGE)
     aspect = np.exp(shortest + (longest - shortest) * u[:, DrawIndex.ASPECT])
     crop_width = np.clip(np.rint(np.sqrt(area * aspect)), 1, width).astype(np.int64)
     crop_height = np.clip(np.rint(np.sqrt(area / aspect)), 1, height).astype(np.int64)

@@ -12,20 +12,20 @@ from torch import Tensor
 
 from harness.core.devices import copied_together, host_memory
 from harness.core.errors import DataError
-from harness.data.augmentation.random_params import Draws
+from harness.data.augmentation.random_params import ViewParams
 from harness.data.storage.beton import Beton
 from harness.data.storage.targets import decode_labels
 from harness.specs.datasets import RecordType
 
 Integers = NDArray[np.int64]
 
-# A Drawer is a function that draws the random parameters of views for some images. The arguments of a Drawer are each
-# image's index in the requested sequence, position in the file, height and width.
-Drawer = Callable[[range, Integers, Integers, Integers], tuple[Draws, ...]]
+# A function that draws the random parameters of views for some images. Its arguments are each image's index in the
+# requested sequence, position in the file, height and width.
+DrawViewParams = Callable[[range, Integers, Integers, Integers], tuple[ViewParams, ...]]
 
 
 @dataclass(frozen=True)
-class Request:
+class BatchRequest:
     """A request to load a batch.
 
     `positions` holds the images' positions in the file. `offset` is the range of the images' indices in the requested
@@ -34,23 +34,23 @@ class Request:
 
     offset: range
     positions: Integers
-    draws: tuple[Draws, ...]
+    view_params: tuple[ViewParams, ...]
 
     @property
     def boxes(self) -> Integers:
         """Return the crop box (top, left, height, width, flip) for each of V views of each of B images: (B, V, 5)."""
-        views = [(d.top, d.left, d.height, d.width, d.flip.astype(np.int64)) for d in self.draws]
+        views = [(d.top, d.left, d.height, d.width, d.flip.astype(np.int64)) for d in self.view_params]
         return np.ascontiguousarray(np.array(views, dtype=np.int64).transpose(2, 0, 1))
 
 
-def requests(beton: Beton, order: Integers, batch: int, drawer: Drawer) -> Iterator[Request]:
+def batch_requests(beton: Beton, order: Integers, batch: int, draw_params: DrawViewParams) -> Iterator[BatchRequest]:
     """Divide the positions in `order` into batches, and yield a request for each batch; the last one may be smaller."""
     for start in range(0, len(order), batch):
         positions = order[start : start + batch]
         beton.verify(positions)
         offset = range(start, start + len(positions))
-        draws = drawer(offset, positions, beton.heights[positions], beton.widths[positions])
-        yield Request(offset, positions, draws)
+        params = draw_params(offset, positions, beton.heights[positions], beton.widths[positions])
+        yield BatchRequest(offset, positions, params)
 
 
 @dataclass(frozen=True)
@@ -66,7 +66,7 @@ class Batch:
     index: Tensor
     label: Tensor
     pixels: Tensor
-    draws: tuple[Draws, ...]
+    view_params: tuple[ViewParams, ...]
     targets: Sequence[bytes]
 
     @property
@@ -86,21 +86,21 @@ class Batch:
         return replace(self, index=small["index"], label=small["label"], pixels=pixels)
 
 
-def fill(beton: Beton, request: Request, pixels: Tensor) -> Batch:
+def assemble_batch(beton: Beton, request: BatchRequest, pixels: Tensor) -> Batch:
     """Return the batch that a request describes, given the pixels of its crops."""
     positions = request.positions
-    targets = [beton.target(int(position)) for position in positions] if beton.targets else []
+    targets = [beton.target(int(position)) for position in positions] if beton.has_targets else []
     index, label = (torch.from_numpy(x[positions]) for x in (beton.indices, beton.labels))
-    return Batch(request.offset, index, label, pixels, request.draws, targets)
+    return Batch(request.offset, index, label, pixels, request.view_params, targets)
 
 
-def room(request: Request, size: int) -> Tensor:
+def allocate_crops(request: BatchRequest, size: int) -> Tensor:
     """Allocate memory for the crops that a request describes."""
-    shape = (len(request.positions), len(request.draws), size, size, 3)
+    shape = (len(request.positions), len(request.view_params), size, size, 3)
     return host_memory(shape, torch.uint8)
 
 
-def labels_of(batch: Batch, record: RecordType) -> Tensor:
+def classifier_labels(batch: Batch, record: RecordType) -> Tensor:
     """Return the class of each image (B), or a flag for each class (B, classes) if an image may have several classes.
 
     Raises DataError for datasets without class labels, such as datasets for segmentation.

@@ -14,58 +14,62 @@ from torch import Tensor
 
 from harness.core.parallel_map import cores, in_order
 from harness.data.augmentation import philox
-from harness.data.loading.torch_reader import AHEAD, decoded
+from harness.data.loading.torch_reader import PREFETCH_BATCHES, decode_image
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 
 Integers = NDArray[np.int64]
 Floats = NDArray[np.float64]
-Made = TypeVar("Made")
+Example = TypeVar("Example")
 
-# A function that processes a loaded image. The arguments of a `Make` function are the image's index in the requested
-# sequence, its number in the dataset, its pixels (H, W, 3) and its target.
-Make = Callable[[int, int, Tensor, bytes], Made]
+# A function that processes a loaded image. The arguments of a `Transform` function are the image's index in the
+# requested sequence, its number in the dataset, its pixels (H, W, 3) and its target.
+Transform = Callable[[int, int, Tensor, bytes], Example]
 
-_SCENE = 3  # part of the key of the random number generator; shuffling and views use other values
+_DENSE_KEY = 3  # part of the key of the random number generator; shuffling and views use other values
 
 
-class Scenes:
+class DenseLoader:
     """The images of a split with their targets, addressed by their position in the split, which starts at 0."""
 
     def __init__(self, dataset: Dataset, split: str, threads: int) -> None:
-        self.numbers: Integers = dataset.numbers(split)
-        self._beton, self._positions = Beton(dataset.beton(split)), dataset.indices(split)
+        self.numbers: Integers = dataset.image_numbers(split)
+        self._beton, self._positions = Beton(dataset.beton_path(split)), dataset.positions(split)
         self._pool = ThreadPoolExecutor(min(threads, cores()), thread_name_prefix="scenes")
 
     def __len__(self) -> int:
         return len(self.numbers)
 
-    def batches(self, order: Integers, batch: int, make: Make[Made]) -> Iterator[list[Made]]:
-        """Call `make` for the images at the positions in `order`, and yield its results in batches.
+    def batches(self, order: Integers, batch: int, transform: Transform[Example]) -> Iterator[list[Example]]:
+        """Call `transform` for the images at the positions in `order`, and yield its results in batches.
 
-        The last batch may be smaller. Several threads decode images and call `make` for a few batches in advance. The
-        result of `make` must therefore not depend on when or in which thread it is called.
+        The last batch may be smaller. Several threads decode images and call `transform` for a few batches in advance.
+        The result of `transform` must therefore not depend on when or in which thread it is called.
         """
-        made = in_order(self._pool, functools.partial(self._make, make, order), range(len(order)), AHEAD * batch)
-        while several := list(itertools.islice(made, batch)):
-            yield several
+        examples = in_order(
+            self._pool, functools.partial(self._make, transform, order), range(len(order)), PREFETCH_BATCHES * batch
+        )
+        while next_batch := list(itertools.islice(examples, batch)):
+            yield next_batch
 
     def close(self) -> None:
         """Stop the threads that decode images."""
         self._pool.shutdown(cancel_futures=True)
 
-    def _make(self, make: Make[Made], order: Integers, place: int) -> Made:
+    def _make(self, transform: Transform[Example], order: Integers, place: int) -> Example:
         at = int(order[place])
         position = int(self._positions[at])
         self._beton.verify(self._positions[at : at + 1])
-        return make(place, int(self.numbers[at]), decoded(self._beton, position), self._beton.target(position))
+        return transform(
+            place, int(self.numbers[at]), decode_image(self._beton, position), self._beton.target(position)
+        )
 
 
-def uniforms(seed: int, epoch: int, number: int, slots: int) -> Floats:
+def draw_uniforms(seed: int, epoch: int, number: int, slots: int) -> Floats:
     """Return `slots` random numbers in [0, 1), which depend only on the seed, the epoch and the image.
 
     Each augmentation parameter has its own random number, so a change to one parameter does not affect the others.
     """
     blocks = np.arange(-(-slots // 4), dtype=np.uint64)
-    words = philox.bits((blocks, np.uint64(0), np.uint64(number), np.uint64(epoch)), (seed, _SCENE))
-    return philox.uniforms(words.reshape(-1))[:slots]
+    words = philox.random_words((blocks, np.uint64(0), np.uint64(number), np.uint64(epoch)), (seed, _DENSE_KEY))
+    return philox.to_uniform(words.reshape(-1))[:slots]

@@ -14,7 +14,7 @@ from torch.nn import functional as F
 
 from harness.core.devices import copied_together
 from harness.data.augmentation import augment
-from harness.data.loading.dense_loader import uniforms
+from harness.data.loading.dense_loader import draw_uniforms
 from harness.data.storage.targets import decode_depth
 
 
@@ -33,12 +33,12 @@ class DrawIndex(IntEnum):
 
 
 @dataclass(frozen=True)
-class Frame:
+class DepthFrame:
     """The central part of an image, with the depth of each pixel.
 
     `number` is the image's number in the dataset, and `pixels` has the shape (H, W, 3) and the type uint8. `depth` (H,
-    W) is in metres, and is 0 or not finite where no depth was measured. `colours` holds the arguments of `recoloured`,
-    or None if the colours stay unchanged.
+    W) is in metres, and is 0 or not finite where no depth was measured. `colours` holds the arguments of
+    `jitter_colours`, or None if the colours stay unchanged.
     """
 
     number: int
@@ -48,8 +48,8 @@ class Frame:
 
 
 @dataclass(frozen=True)
-class Frames:
-    """A batch of `Frame` objects on a device."""
+class DepthBatch:
+    """A batch of `DepthFrame` objects on a device."""
 
     numbers: Tensor
     pixels: Tensor
@@ -57,38 +57,40 @@ class Frames:
     colours: Tensor | None = None
 
     @classmethod
-    def of(cls, frames: Sequence[Frame], device: torch.device) -> Frames:
+    def stack(cls, frames: Sequence[DepthFrame], device: torch.device) -> DepthBatch:
         """Combine frames into a batch; either all of them have `colours`, or none has."""
         columns = {
-            "numbers": np.array([one.number for one in frames]),
-            "pixels": np.stack([one.pixels.numpy() for one in frames]),
-            "depths": np.stack([one.depth.numpy() for one in frames]),
+            "numbers": np.array([frame.number for frame in frames]),
+            "pixels": np.stack([frame.pixels.numpy() for frame in frames]),
+            "depths": np.stack([frame.depth.numpy() for frame in frames]),
         }
         if frames[0].colours is not None:
-            columns["colours"] = np.array([one.colours for one in frames], np.float64)
+            columns["colours"] = np.array([frame.colours for frame in frames], np.float64)
         return cls(**copied_together(columns, device))
 
-    def images(self, mean: tuple[float, float, float], std: tuple[float, float, float], dtype: torch.dtype) -> Tensor:
+    def normalized_images(
+        self, mean: tuple[float, float, float], std: tuple[float, float, float], dtype: torch.dtype
+    ) -> Tensor:
         """Return the images after recolouring and normalisation: (B, 3, H, W)."""
         x = self.pixels.permute(0, 3, 1, 2).to(dtype).div_(255)
-        return augment.normalize(x if self.colours is None else recoloured(x, self.colours), mean, std)
+        return augment.normalize(x if self.colours is None else jitter_colours(x, self.colours), mean, std)
 
 
 @dataclass(frozen=True)
-class CentralFrame:
+class DepthTestTransform:
     """Resizes an image to the height and width in `frame`, and cuts out the central part with the size `crop`."""
 
     frame: tuple[int, int]
     crop: tuple[int, int]
 
-    def __call__(self, _place: int, number: int, pixels: Tensor, target: bytes) -> Frame:
+    def __call__(self, _order_index: int, number: int, pixels: Tensor, target: bytes) -> DepthFrame:
         """Return the central part of an image, as it is used for testing."""
-        return Frame(number, *cut(pixels, decode_depth(target), self.frame, self.crop))
+        return DepthFrame(number, *resize_and_crop(pixels, decode_depth(target), self.frame, self.crop))
 
 
 @dataclass(frozen=True)
-class RandomFrame:
-    """Resizes and crops an image like `CentralFrame`, then flips it and changes its colours at random, for training.
+class DepthTrainTransform:
+    """Resizes and crops an image like `DepthTestTransform`, then flips it and changes its colours at random.
 
     `flip` and `grayscale` are probabilities. `brightness` and `hue` are the largest offsets in either direction, and
     `saturation` is the range of the saturation factor.
@@ -103,10 +105,10 @@ class RandomFrame:
     hue: float
     seed: int
 
-    def __call__(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> Frame:
+    def __call__(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DepthFrame:
         """Return the central part of an image, flipped at random, with random colour changes for this epoch."""
-        u = uniforms(self.seed, epoch, number, len(DrawIndex))
-        image, depth = cut(pixels, decode_depth(target), self.frame, self.crop)
+        u = draw_uniforms(self.seed, epoch, number, len(DrawIndex))
+        image, depth = resize_and_crop(pixels, decode_depth(target), self.frame, self.crop)
         if u[DrawIndex.FLIP] < self.flip:
             image, depth = image.flip(1), depth.flip(1)
         low, high = self.saturation
@@ -116,10 +118,10 @@ class RandomFrame:
             low + (high - low) * u[DrawIndex.SATURATION],
             self.hue * (2 * u[DrawIndex.HUE] - 1),
         )
-        return Frame(number, image, depth, colours)
+        return DepthFrame(number, image, depth, colours)
 
 
-def cut(
+def resize_and_crop(
     pixels: Tensor, depth: NDArray[np.float32], frame: tuple[int, int], crop: tuple[int, int]
 ) -> tuple[Tensor, Tensor]:
     """Resize an image and its depths to the size `frame`, and cut out the central part with the size `crop`.
@@ -140,7 +142,7 @@ def cut(
     return inside, torch.from_numpy(depth[rows[:, None], columns])
 
 
-def recoloured(x: Tensor, colours: Tensor) -> Tensor:
+def jitter_colours(x: Tensor, colours: Tensor) -> Tensor:
     """Change the colours of images (B, 3, H, W) with values in [0, 1].
 
     `colours` (B, 4) holds four numbers for each image, in the order in which they are applied: whether the image
@@ -148,5 +150,5 @@ def recoloured(x: Tensor, colours: Tensor) -> Tensor:
     comes first, so rotating the hue of a grey image has no effect.
     """
     grey, brightness, saturation, hue = colours.to(x.dtype).unbind(1)
-    x = torch.where(grey.bool().view(-1, 1, 1, 1), augment.grayscale(x), x)
-    return augment.hue(augment.saturation(augment.brightness(x, brightness), saturation), hue)
+    x = torch.where(grey.bool().view(-1, 1, 1, 1), augment.to_grayscale(x), x)
+    return augment.adjust_hue(augment.adjust_saturation(augment.adjust_brightness(x, brightness), saturation), hue)

@@ -4,8 +4,8 @@ FFCV 1.0.2 has several problems. If FFCV's thread raises an exception, the calle
 running if the caller stops early. FFCV overwrites the tensors of a batch two batches later. FFCV returns a black image
 for a JPEG file that cannot be decoded. For every image of a batch, FFCV's cropping decoders allocate as much memory as
 the largest image needs. Importing FFCV or starting to read changes the number of threads that torch uses. To avoid
-these problems, `Epoch` replaces the main function of FFCV's thread, and `Crops` replaces its decoder. `Crops` decodes
-each image only once for all views.
+these problems, `PrefetchThread` replaces the main function of FFCV's thread, and `MultiViewDecoder` replaces its
+decoder. `MultiViewDecoder` decodes each image only once for all views.
 """
 
 from __future__ import annotations
@@ -41,38 +41,48 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.augmentation import crop_numba
-from harness.data.loading.batch import Batch, Drawer, Integers, Request, fill, requests, room
+from harness.data.loading.batch import (
+    Batch,
+    BatchRequest,
+    DrawViewParams,
+    Integers,
+    allocate_crops,
+    assemble_batch,
+    batch_requests,
+)
 from harness.data.native import turbojpeg
 from harness.data.storage.beton import Beton
 
-AHEAD = 3  # number of batches that are prepared in advance
-PATIENCE = 600.0  # seconds to wait for a batch; before the first batch, the code has to be compiled
-FAREWELL = 30.0  # seconds to wait for a thread to end; a thread that is still running does not keep the process alive
-SHARE = 8  # number of images that a thread processes at a time; it is small, so that all threads are busy until the end
-_compiling = threading.Lock()
+PREFETCH_BATCHES = 3  # number of batches that are prepared in advance
+BATCH_TIMEOUT_S = 600.0  # seconds to wait for a batch; before the first batch, the code has to be compiled
+# seconds to wait for a thread to end; a thread that is still running does not keep the process alive
+JOIN_TIMEOUT_S = 30.0
+# number of images that a thread processes at a time; it is small, so that all threads are busy until the end
+IMAGES_PER_TASK = 8
+_compile_lock = threading.Lock()
 # For each format of stored images: the function that FFCV compiled, and the number in the names of its arguments.
-_compiled: dict[str, tuple[Callable[..., object], int]] = {}
-_POLL = 0.1  # seconds between two checks whether the caller has stopped
+_compiled_stages: dict[str, tuple[Callable[..., object], int]] = {}
+_POLL_S = 0.1  # seconds between two checks whether the caller has stopped
 
 
-class Tools:
+class JpegWorkspace:
     """The resources of one thread: a JPEG decoder, and memory for a decoded image."""
 
     def __init__(self, largest: int) -> None:
-        self.handle = turbojpeg.make_handle()
+        self.handle = turbojpeg.create_decoder()
         self.scratch = np.empty(turbojpeg.CHANNELS * largest, np.uint8)
 
     def __del__(self) -> None:
         if hasattr(self, "handle"):
-            turbojpeg.free_handle(self.handle)
+            turbojpeg.destroy_decoder(self.handle)
 
 
-class Crops(BytesDecoder):
+class MultiViewDecoder(BytesDecoder):
     """A decoder for FFCV that decodes each image once and cuts all of its views from it.
 
     `generate_code` returns a function, which FFCV calls with the arguments (positions, memory, metadata, storage).
     `memory` holds the output crops, the boxes to cut, the image sizes, an array that records failures, and the thread's
-    `Tools`. The loader allocates this memory for each batch, so FFCV need not do it.
+    `JpegWorkspace`. The loader allocates this memory for each batch, so FFCV need not do it.
     """
 
     def __init__(self, encoding: str) -> None:
@@ -107,7 +117,7 @@ def _copy_all(positions, memory, metadata, storage):  # type: ignore[no-untyped-
         pixels = storage[0][place["ptr"] : place["ptr"] + place["size"]].reshape((heights[i], widths[i], 3))
         for view in range(boxes.shape[1]):
             box = boxes[i, view]
-            crop_numba.crop(pixels, box[0], box[1], box[2], box[3], box[4] != 0, crops[i, view])
+            crop_numba.crop_and_resize(pixels, box[0], box[1], box[2], box[3], box[4] != 0, crops[i, view])
     return crops
 
 
@@ -117,49 +127,51 @@ class FfcvReader:
     def __init__(self, beton: Beton, threads: int) -> None:
         disabled = dict.fromkeys(("target", "label", "index", "height", "width"))
         self.beton = beton
-        with _compiling, _no_reader():
+        with _compile_lock, _without_ffcv_file_reader():
             self.loader = ffcv.Loader(
                 str(beton.path),
                 batch_size=1,  # the real batch size is an argument of `batches`
                 # FFCV's own parallel code can serve only one caller at a time, so `pool` is used instead
                 num_workers=1,
                 os_cache=True,
-                batches_ahead=AHEAD,
-                pipelines={beton.encoding: [Crops(beton.encoding)], **disabled},
+                batches_ahead=PREFETCH_BATCHES,
+                pipelines={beton.encoding: [MultiViewDecoder(beton.encoding)], **disabled},
             )
         self.pool = ThreadPoolExecutor(threads, thread_name_prefix="crops")
         self._largest = int((beton.heights * beton.widths).max())
         self._local = threading.local()
-        self._open: weakref.WeakSet[Epoch] = weakref.WeakSet()
+        self._threads: weakref.WeakSet[PrefetchThread] = weakref.WeakSet()
 
-    def batches(self, order: Integers, batch: int, size: int, drawer: Drawer) -> Generator[Batch, None, None]:
+    def batches(
+        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+    ) -> Generator[Batch, None, None]:
         """Yield the images at the positions in `order` in batches, which a thread prepares in advance."""
-        epoch = Epoch(self, requests(self.beton, order, batch, drawer), size)
-        self._open.add(epoch)
+        thread = PrefetchThread(self, batch_requests(self.beton, order, batch, draw_params), size)
+        self._threads.add(thread)
         try:
-            while (one := epoch.take()) is not None:
-                yield one
+            while (next_batch := thread.next_batch()) is not None:
+                yield next_batch
         finally:
-            epoch.stop()
+            thread.stop()
 
-    def tools(self) -> Tools:
+    def workspace(self) -> JpegWorkspace:
         """Return the decoder and memory of the current thread, and create them when they are first needed."""
-        if not hasattr(self._local, "tools"):
-            self._local.tools = Tools(self._largest)
-        return self._local.tools
+        if not hasattr(self._local, "workspace"):
+            self._local.workspace = JpegWorkspace(self._largest)
+        return self._local.workspace
 
     def close(self) -> None:
         """Stop the threads of all iterators that have not been closed."""
-        for epoch in list(self._open):
-            epoch.stop()
+        for thread in list(self._threads):
+            thread.stop()
 
 
 @contextmanager
-def _no_reader() -> Iterator[None]:
+def _without_ffcv_file_reader() -> Iterator[None]:
     """Keep FFCV from compiling its own function for reading files.
 
-    `Crops` does not need FFCV's function for reading files. Compiling FFCV's function for reading files would make
-    numba treat byte arrays as read-only, even in functions that were compiled earlier.
+    `MultiViewDecoder` does not need FFCV's function for reading files. Compiling FFCV's function for reading files
+    would make numba treat byte arrays as read-only, even in functions that were compiled earlier.
     """
     own = OSCacheManager.compile_reader
     OSCacheManager.compile_reader = lambda _self: None
@@ -170,108 +182,118 @@ def _no_reader() -> Iterator[None]:
 
 
 @functools.lru_cache(maxsize=8)
-def reader_of(beton: Beton, threads: int) -> FfcvReader:
+def shared_reader(beton: Beton, threads: int) -> FfcvReader:
     """Return the reader of a file; all loaders of this file in the process share one reader."""
     return FfcvReader(beton, threads)
 
 
 @dataclass(frozen=True)
-class Work:
+class PendingBatch:
     """A batch in preparation: its request, output crops, failed images, and the futures of the worker threads."""
 
-    request: Request
+    request: BatchRequest
     pixels: Tensor
     failed: NDArray[np.int64]
-    shares: list[Future[None]]
+    futures: list[Future[None]]
 
 
-class Epoch(EpochIterator):
+class PrefetchThread(EpochIterator):
     """A thread that prepares the batches for one call of `FfcvReader.batches`.
 
     Creating the object starts the thread.
     """
 
-    def __init__(self, reader: FfcvReader, wanted: Iterator[Request], size: int) -> None:
-        self.reader, self.wanted, self.size = reader, wanted, size
+    def __init__(self, reader: FfcvReader, requests: Iterator[BatchRequest], size: int) -> None:
+        self.reader, self.requests, self.size = reader, requests, size
         super().__init__(reader.loader, [])  # this call starts the thread, so every attribute must be set before it
 
     def run(self) -> None:
         """Prepare the batches in order, and put them into the output queue.
 
         The thread begins to prepare the next batch before the current one is complete. If an exception is raised, it is
-        put into the queue too, and `take` raises it again.
+        put into the queue too, and `next_batch` raises it again.
         """
-        under_way: deque[Work] = deque()
+        under_way: deque[PendingBatch] = deque()
         try:
-            for request in self.wanted:
-                under_way.append(self._begin(request))
-                if len(under_way) > 1 and not self._give(self._end(under_way.popleft())):
+            for request in self.requests:
+                under_way.append(self._start_batch(request))
+                if len(under_way) > 1 and not self._put(self._finish_batch(under_way.popleft())):
                     return
             while under_way:
-                if not self._give(self._end(under_way.popleft())):
+                if not self._put(self._finish_batch(under_way.popleft())):
                     return
-            self._give(None)
+            self._put(None)
         except BaseException as error:
-            self._give(error)
+            self._put(error)
         finally:
-            for work in under_way:
-                wait(work.shares)  # the worker threads may still be writing into the memory of this batch
+            for pending in under_way:
+                wait(pending.futures)  # the worker threads may still be writing into the memory of this batch
 
-    def take(self) -> Batch | None:
+    def next_batch(self) -> Batch | None:
         """Return the next batch, or None at the end; raise DataError if the thread failed or did not answer in time."""
         try:
-            given = self.output_queue.get(timeout=PATIENCE)
+            item = self.output_queue.get(timeout=BATCH_TIMEOUT_S)
         except queue.Empty:
-            raise DataError(f"{self.loader.fname}: no batch came within {PATIENCE:.0f} seconds") from None
-        if isinstance(given, DataError):
-            raise given
-        if isinstance(given, BaseException):
-            raise DataError(f"{self.loader.fname}: reading failed: {type(given).__name__}: {given}") from given
-        return given
+            raise DataError(f"{self.loader.fname}: no batch came within {BATCH_TIMEOUT_S:.0f} seconds") from None
+        if isinstance(item, DataError):
+            raise item
+        if isinstance(item, BaseException):
+            raise DataError(f"{self.loader.fname}: reading failed: {type(item).__name__}: {item}") from item
+        return item
 
     def stop(self) -> None:
         """Stop the thread and wait for it to end."""
         self.terminate_event.set()
-        self.join(FAREWELL)
+        self.join(JOIN_TIMEOUT_S)
 
-    def _begin(self, request: Request) -> Work:
+    def _start_batch(self, request: BatchRequest) -> PendingBatch:
         """Start to prepare the images of a request, divided among the worker threads."""
         beton, positions, boxes = self.reader.beton, request.positions, request.boxes
         heights, widths = beton.heights[positions], beton.widths[positions]
         failed = np.zeros(len(positions), np.int64)
-        pixels = room(request, self.size)
+        pixels = allocate_crops(request, self.size)
         crops = pixels.numpy()
 
         def run(start: int, stage: Callable[..., object], node: int) -> None:
-            part, tools = slice(start, start + SHARE), self.reader.tools()
-            memory = (crops[part], boxes[part], heights[part], widths[part], failed[part], tools.scratch, tools.handle)
+            part, workspace = slice(start, start + IMAGES_PER_TASK), self.reader.workspace()
+            memory = (
+                crops[part],
+                boxes[part],
+                heights[part],
+                widths[part],
+                failed[part],
+                workspace.scratch,
+                workspace.handle,
+            )
             names = {f"memory_{node}": memory, f"shared_memory_{node}": None}
             stage(positions[part], metadata=self.metadata, storage_state=self.storage_state, **names)
 
-        with _compiling:  # the first call compiles code, which numba cannot do in several threads at a time
-            if beton.encoding not in _compiled:
+        with _compile_lock:  # the first call compiles code, which numba cannot do in several threads at a time
+            if beton.encoding not in _compiled_stages:
                 (stage, _), *_ = self.loader.code[0]
                 run(0, stage, node := self.loader.graph.nodes[0].id)
-                _compiled[beton.encoding] = stage, node
-        compiled = _compiled[beton.encoding]
-        shares = [self.reader.pool.submit(run, start, *compiled) for start in range(0, len(positions), SHARE)]
-        return Work(request, pixels, failed, shares)
+                _compiled_stages[beton.encoding] = stage, node
+        compiled = _compiled_stages[beton.encoding]
+        futures = [
+            self.reader.pool.submit(run, start, *compiled) for start in range(0, len(positions), IMAGES_PER_TASK)
+        ]
+        return PendingBatch(request, pixels, failed, futures)
 
-    def _end(self, work: Work) -> Batch:
-        beton, positions = self.reader.beton, work.request.positions
-        for share in work.shares:
-            share.result()
-        if work.failed.any():
-            broken = int(beton.indices[positions[np.flatnonzero(work.failed)[0]]])
+    def _finish_batch(self, pending: PendingBatch) -> Batch:
+        beton, positions = self.reader.beton, pending.request.positions
+        for future in pending.futures:
+            future.result()
+        if pending.failed.any():
+            broken = int(beton.indices[positions[np.flatnonzero(pending.failed)[0]]])
             remedy = f"run `harness prepare {beton.path.parent.name} --check`"
             raise DataError(f"{beton.path}: image {broken} cannot be decoded; {remedy}")
-        return fill(beton, work.request, work.pixels)
+        return assemble_batch(beton, pending.request, pending.pixels)
 
-    def _give(self, item: Batch | BaseException | None) -> bool:
+    def _put(self, item: Batch | BaseException | None) -> bool:
         """Put a batch or an exception into the output queue; return False if the caller has stopped."""
         while not self.terminate_event.is_set():
             try:
-                self.output_queue.put(item, timeout=_POLL)
+                self.output_queue.put(item, timeout=_POLL_S)
             except queue.Full:
                 continue
             return True

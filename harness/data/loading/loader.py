@@ -20,18 +20,20 @@ import torch
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import cores
-from harness.data.loading.batch import Batch, Drawer, Integers
+from harness.data.loading.batch import Batch, DrawViewParams, Integers
 from harness.data.loading.memory_reader import MemoryReader
 from harness.data.loading.torch_reader import TorchReader
 from harness.data.storage.beton import Beton
 
-RESIDENT_BYTES = 1 << 30  # datasets of uncompressed images up to this size are kept in the device's memory
+MAX_IN_MEMORY_BYTES = 1 << 30  # datasets of uncompressed images up to this size are kept in the device's memory
 
 
-class Reader(Protocol):
+class BatchReader(Protocol):
     """The interface of all classes that read batches from a file."""
 
-    def batches(self, order: Integers, batch: int, size: int, drawer: Drawer) -> Generator[Batch, None, None]:
+    def batches(
+        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+    ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches; each batch has its own memory."""
 
     def close(self) -> None:
@@ -48,10 +50,10 @@ class Loader:
             raise ValueError(f"a loader needs a positive batch, size and threads, got {batch}, {size} and {threads}")
         self._batch, self._size = batch, size
         self._device = device or torch.device("cpu")
-        self._beton = _opened(beton, beton.stat().st_mtime_ns) if beton.exists() else Beton(beton)
-        self._reader: Reader = self._start(min(threads, cores()))
+        self._beton = _open_beton(beton, beton.stat().st_mtime_ns) if beton.exists() else Beton(beton)
+        self._reader: BatchReader = self._choose_reader(min(threads, cores()))
 
-    def batches(self, order: np.ndarray, drawer: Drawer) -> Iterator[Batch]:
+    def batches(self, order: np.ndarray, draw_params: DrawViewParams) -> Iterator[Batch]:
         """Return an iterator over batches of the images at the positions in `order`.
 
         A position may occur several times, and the last batch may be smaller. Raises DataError if a position is outside
@@ -60,7 +62,7 @@ class Loader:
         order = np.asarray(order, dtype=np.int64)
         if order.size and not 0 <= order.min() <= order.max() < len(self._beton):
             raise DataError(f"{self._beton.path} holds {len(self._beton)} images, but the order contains other numbers")
-        return self._batches(order, drawer)
+        return self._batches(order, draw_params)
 
     def close(self) -> None:
         """Stop the threads of all iterators that have not been closed."""
@@ -74,28 +76,28 @@ class Loader:
     ) -> None:
         self.close()
 
-    def _batches(self, order: Integers, drawer: Drawer) -> Iterator[Batch]:
-        reading = self._reader.batches(order, self._batch, self._size, drawer)
+    def _batches(self, order: Integers, draw_params: DrawViewParams) -> Iterator[Batch]:
+        reading = self._reader.batches(order, self._batch, self._size, draw_params)
         try:
             for batch in reading:
                 yield batch.to(self._device)
         finally:
             reading.close()
 
-    def _start(self, threads: int) -> Reader:
+    def _choose_reader(self, threads: int) -> BatchReader:
         beton = self._beton
-        if beton.encoding == "rgb" and beton.uniform and int(beton.sizes.sum()) <= RESIDENT_BYTES:
+        if beton.encoding == "rgb" and beton.has_uniform_size and int(beton.sizes.sum()) <= MAX_IN_MEMORY_BYTES:
             return MemoryReader(beton, self._device)
-        with torch_threads_kept():
+        with preserve_torch_threads():
             try:
-                from harness.data.loading.ffcv_reader import reader_of  # noqa: PLC0415 - imports FFCV
+                from harness.data.loading.ffcv_reader import shared_reader  # noqa: PLC0415 - imports FFCV
             except ImportError:
                 return TorchReader(beton, threads)
-            return reader_of(beton, threads)
+            return shared_reader(beton, threads)
 
 
 @functools.lru_cache(maxsize=8)
-def _opened(path: Path, _written_ns: int) -> Beton:
+def _open_beton(path: Path, _written_ns: int) -> Beton:
     """Open and check a .beton file, only once in each process.
 
     The time at which the file was written is an argument, so that a replaced file is opened again in spite of the
@@ -105,7 +107,7 @@ def _opened(path: Path, _written_ns: int) -> Beton:
 
 
 @contextmanager
-def torch_threads_kept() -> Iterator[None]:
+def preserve_torch_threads() -> Iterator[None]:
     """At the end of the `with` block, restore the number of threads that torch uses."""
     threads = torch.get_num_threads()
     try:

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from harness.core.devices import copied_together
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.loading.batch import Batch, Drawer, Integers, Request, fill, requests
+from harness.data.loading.batch import Batch, BatchRequest, DrawViewParams, Integers, assemble_batch, batch_requests
 from harness.data.storage.beton import Beton
 
 
@@ -21,18 +21,20 @@ class MemoryReader:
         self.beton = beton
         self.pixels = torch.from_numpy(beton.pixels(np.arange(len(beton)))).to(device)
 
-    def batches(self, order: Integers, batch: int, size: int, drawer: Drawer) -> Generator[Batch, None, None]:
+    def batches(
+        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+    ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches.
 
         Each batch is computed when it is needed.
         """
-        for request in requests(self.beton, order, batch, drawer):
-            yield fill(self.beton, request, self._crops(request, size))
+        for request in batch_requests(self.beton, order, batch, draw_params):
+            yield assemble_batch(self.beton, request, self._crops(request, size))
 
     def close(self) -> None:
         """Do nothing, because this reader has no threads."""
 
-    def _crops(self, request: Request, size: int) -> Tensor:
+    def _crops(self, request: BatchRequest, size: int) -> Tensor:
         positions = copied_together({"positions": request.positions}, self.pixels.device)["positions"]
         images = self.pixels.index_select(0, positions)
-        return torch.stack([crop_and_resize(images, draws, size) for draws in request.draws], dim=1)
+        return torch.stack([crop_and_resize(images, params, size) for params in request.view_params], dim=1)

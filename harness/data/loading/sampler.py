@@ -15,11 +15,11 @@ from harness.data.augmentation import philox
 
 Integers = NDArray[np.int64]
 
-_SHUFFLE = 1  # part of the key of the random number generator; views use another value
-_KEPT = 2  # number of epochs whose order is cached; a batch usually contains images of at most two epochs
+_SHUFFLE_KEY = 1  # part of the key of the random number generator; views use another value
+_CACHED_EPOCHS = 2  # number of epochs whose order is cached; a batch usually contains images of at most two epochs
 
 
-class Stream:
+class ShuffledEpochs:
     """The order in which a training uses the images of a split."""
 
     def __init__(self, images: int, seed: int) -> None:
@@ -41,18 +41,18 @@ class Stream:
 
     def _order(self, epoch: int) -> Integers:
         if epoch not in self._orders:
-            while len(self._orders) >= _KEPT:
+            while len(self._orders) >= _CACHED_EPOCHS:
                 del self._orders[next(iter(self._orders))]
-            self._orders[epoch] = shuffle(self.images, self.seed, epoch)
+            self._orders[epoch] = epoch_permutation(self.images, self.seed, epoch)
         return self._orders[epoch]
 
 
-def shuffle(images: int, seed: int, epoch: int) -> Integers:
+def epoch_permutation(images: int, seed: int, epoch: int) -> Integers:
     """Return the order of the images in an epoch, by sorting one random number per image.
 
     numpy's Generator.permutation is not used, because its result may change with the version of numpy.
     """
     block = np.arange((images + 3) // 4, dtype=np.uint64)
     zero = np.uint64(0)
-    words = philox.bits((block, np.full_like(block, epoch), zero, zero), (seed, _SHUFFLE))
+    words = philox.random_words((block, np.full_like(block, epoch), zero, zero), (seed, _SHUFFLE_KEY))
     return np.argsort(words.reshape(-1)[:images], kind="stable")

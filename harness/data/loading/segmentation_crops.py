@@ -14,7 +14,7 @@ from torch.nn import functional as F
 
 from harness.core.devices import copied_together
 from harness.data.augmentation import augment
-from harness.data.loading.dense_loader import uniforms
+from harness.data.loading.dense_loader import draw_uniforms
 from harness.data.storage.targets import VOID, decode_mask
 
 
@@ -47,7 +47,7 @@ class MaskCrop:
 
 
 @dataclass(frozen=True)
-class MaskCrops:
+class MaskBatch:
     """A batch of `MaskCrop` objects on a device."""
 
     numbers: Tensor
@@ -56,17 +56,19 @@ class MaskCrops:
     inside: Tensor
 
     @classmethod
-    def of(cls, crops: Sequence[MaskCrop], device: torch.device) -> MaskCrops:
+    def stack(cls, crops: Sequence[MaskCrop], device: torch.device) -> MaskBatch:
         """Combine crops into a batch."""
         columns = {
-            "numbers": np.array([one.number for one in crops]),
-            "pixels": np.stack([one.pixels.numpy() for one in crops]),
-            "masks": np.stack([one.mask.numpy() for one in crops]),
-            "inside": np.array([one.inside for one in crops]),
+            "numbers": np.array([crop.number for crop in crops]),
+            "pixels": np.stack([crop.pixels.numpy() for crop in crops]),
+            "masks": np.stack([crop.mask.numpy() for crop in crops]),
+            "inside": np.array([crop.inside for crop in crops]),
         }
         return cls(**copied_together(columns, device))
 
-    def images(self, mean: tuple[float, float, float], std: tuple[float, float, float], dtype: torch.dtype) -> Tensor:
+    def normalized_images(
+        self, mean: tuple[float, float, float], std: tuple[float, float, float], dtype: torch.dtype
+    ) -> Tensor:
         """Return the normalised images (B, 3, S, S).
 
         The area outside the original image is 0, which is the mean colour.
@@ -79,7 +81,7 @@ class MaskCrops:
 
 
 @dataclass(frozen=True)
-class RandomCrop:
+class SegmentationTrainTransform:
     """Scales an image by a random factor from `scales`, cuts out a random square of `size` and flips it at random.
 
     `flip` is the probability of a horizontal flip. All positions of the square inside the image are equally likely. If
@@ -93,32 +95,35 @@ class RandomCrop:
 
     def __call__(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> MaskCrop:
         """Return the random crop of an image for one epoch."""
-        u = uniforms(self.seed, epoch, number, len(DrawIndex))
+        u = draw_uniforms(self.seed, epoch, number, len(DrawIndex))
         low, high = self.scales
         scale = low + (high - low) * u[DrawIndex.SCALE]
         height, width = (max(1, round(side * scale)) for side in pixels.shape[:2])
-        top, left = _start(height - self.size, u[DrawIndex.TOP]), _start(width - self.size, u[DrawIndex.LEFT])
-        crop = cut(number, pixels, decode_mask(target), (height, width), (top, left), self.size)
-        return mirrored(crop) if u[DrawIndex.FLIP] < self.flip else crop
+        top, left = (
+            _random_offset(height - self.size, u[DrawIndex.TOP]),
+            _random_offset(width - self.size, u[DrawIndex.LEFT]),
+        )
+        crop = scale_and_crop(number, pixels, decode_mask(target), (height, width), (top, left), self.size)
+        return flip_horizontally(crop) if u[DrawIndex.FLIP] < self.flip else crop
 
 
 @dataclass(frozen=True)
-class CentralCrop:
+class SegmentationTestTransform:
     """Cuts out the central square of `size` pixels, without scaling the image."""
 
     size: int
 
-    def __call__(self, _place: int, number: int, pixels: Tensor, target: bytes) -> MaskCrop:
+    def __call__(self, _order_index: int, number: int, pixels: Tensor, target: bytes) -> MaskCrop:
         """Return the central square of an image.
 
         If the image is smaller than the square, it is placed in the centre.
         """
         height, width = pixels.shape[:2]
         corner = (height - self.size) // 2, (width - self.size) // 2
-        return cut(number, pixels, decode_mask(target), (height, width), corner, self.size)
+        return scale_and_crop(number, pixels, decode_mask(target), (height, width), corner, self.size)
 
 
-def cut(
+def scale_and_crop(
     number: int,
     pixels: Tensor,
     mask: NDArray[np.uint8],
@@ -147,17 +152,17 @@ def cut(
     return MaskCrop(number, square, torch.from_numpy(labels), (top, bottom, left, right))
 
 
-def mirrored(crop: MaskCrop) -> MaskCrop:
+def flip_horizontally(crop: MaskCrop) -> MaskCrop:
     """Flip a crop horizontally."""
     top, bottom, left, right = crop.inside
     inside = top, bottom, len(crop.mask) - right, len(crop.mask) - left
     return MaskCrop(crop.number, crop.pixels.flip(1), crop.mask.flip(1), inside)
 
 
-def _start(room: int, u: float) -> int:
-    """Return the square's offset in the image along one axis, a random whole number between 0 and `room`.
+def _random_offset(slack: int, u: float) -> int:
+    """Return the square's offset in the image along one axis, a random whole number between 0 and `slack`.
 
-    `room` is the image's side along this axis minus the square's side, and may be negative.
+    `slack` is the image's side along this axis minus the square's side, and may be negative.
     """
-    place = int(u * (abs(room) + 1))
-    return place if room >= 0 else -place
+    place = int(u * (abs(slack) + 1))
+    return place if slack >= 0 else -place

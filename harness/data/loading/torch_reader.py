@@ -12,11 +12,19 @@ from torch import Tensor
 from harness.core.errors import DataError
 from harness.core.parallel_map import in_order
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.random_params import Draws
-from harness.data.loading.batch import Batch, Drawer, Integers, Request, fill, requests, room
+from harness.data.augmentation.random_params import ViewParams
+from harness.data.loading.batch import (
+    Batch,
+    BatchRequest,
+    DrawViewParams,
+    Integers,
+    allocate_crops,
+    assemble_batch,
+    batch_requests,
+)
 from harness.data.storage.beton import Beton
 
-AHEAD = 2  # number of batches that are prepared in advance
+PREFETCH_BATCHES = 2  # number of batches that are prepared in advance
 
 
 class TorchReader:
@@ -26,33 +34,37 @@ class TorchReader:
         self.beton = beton
         self.pool = ThreadPoolExecutor(threads, thread_name_prefix="crops")
 
-    def batches(self, order: Integers, batch: int, size: int, drawer: Drawer) -> Generator[Batch, None, None]:
+    def batches(
+        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+    ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
 
-        def images() -> Iterator[tuple[Request, int, Tensor]]:
-            for request in requests(self.beton, order, batch, drawer):
-                pixels = room(request, size)
+        def images() -> Iterator[tuple[BatchRequest, int, Tensor]]:
+            for request in batch_requests(self.beton, order, batch, draw_params):
+                pixels = allocate_crops(request, size)
                 yield from ((request, row, pixels) for row in range(len(request.positions)))
 
-        for request, row, pixels in in_order(self.pool, self._crop, images(), AHEAD * batch):
+        for request, row, pixels in in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
             if row == len(request.positions) - 1:
-                yield fill(self.beton, request, pixels)
+                yield assemble_batch(self.beton, request, pixels)
 
     def close(self) -> None:
         """Stop the threads that decode images."""
         self.pool.shutdown(cancel_futures=True)
 
-    def _crop(self, image: tuple[Request, int, Tensor]) -> tuple[Request, int, Tensor]:
+    def _crop(self, image: tuple[BatchRequest, int, Tensor]) -> tuple[BatchRequest, int, Tensor]:
         """Decode one image of a batch, and write the crops for all its views into the pixels of the batch."""
         request, row, pixels = image
-        whole = decoded(self.beton, int(request.positions[row]))[None]
-        for view, draws in zip(pixels[row], request.draws, strict=True):
-            one = Draws(**{field.name: getattr(draws, field.name)[row : row + 1] for field in fields(Draws)})
-            view.copy_(crop_and_resize(whole, one, view.shape[1])[0])
+        whole = decode_image(self.beton, int(request.positions[row]))[None]
+        for view, params in zip(pixels[row], request.view_params, strict=True):
+            image_params = ViewParams(
+                **{field.name: getattr(params, field.name)[row : row + 1] for field in fields(ViewParams)}
+            )
+            view.copy_(crop_and_resize(whole, image_params, view.shape[1])[0])
         return image
 
 
-def decoded(beton: Beton, position: int) -> Tensor:
+def decode_image(beton: Beton, position: int) -> Tensor:
     """Return the pixels of an image as uint8 (H, W, 3); JPEG files are decoded with the exact DCT, which is slower."""
     data = torch.from_numpy(beton.image(position).copy())
     if beton.encoding == "rgb":

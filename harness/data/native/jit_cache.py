@@ -21,19 +21,19 @@ SOURCES = (
 )
 
 
-def _digest() -> str:
+def _hash_sources() -> str:
     content = b"".join((Path(__file__).parents[1] / name).read_bytes() for name in SOURCES)
     return hashlib.sha256(content).hexdigest()
 
 
-VERSION = _digest()
+SOURCES_SHA256 = _hash_sources()
 
 
-class Cache(FunctionCache):
+class SourceAwareCache(FunctionCache):
     """Numba's cache on disk, changed so that its content becomes invalid when any file in SOURCES changes."""
 
     def _index_key(self, signature: Any, codegen: Any) -> tuple[Any, ...]:
-        return (*super()._index_key(signature, codegen), VERSION)
+        return (*super()._index_key(signature, codegen), SOURCES_SHA256)
 
 
 def kernel(function: Callable[..., Any] | None = None, **options: Any) -> Any:
@@ -46,7 +46,7 @@ def kernel(function: Callable[..., Any] | None = None, **options: Any) -> Any:
         return lambda decorated: kernel(decorated, **options)
     compiled = njit(nogil=True, **options)(function)
     try:
-        compiled._cache = Cache(function)
+        compiled._cache = SourceAwareCache(function)
     except RuntimeError:  # neither the folder of the package nor the user's cache folder is writable
         return compiled
     return compiled

@@ -17,17 +17,17 @@ LANES = 16
 _FLOATS = ir.VectorType(ir.FloatType(), LANES)
 
 
-class Lanes(types.Type):
+class FloatVector(types.Type):
     """The numba type of a vector of 16 floats."""
 
     def __init__(self) -> None:
         super().__init__(name="Lanes")
 
 
-lanes = Lanes()
+float_vector = FloatVector()
 
 
-@register_model(Lanes)
+@register_model(FloatVector)
 class _Model(models.PrimitiveModel):
     def __init__(self, manager: Any, frontend_type: Any) -> None:
         super().__init__(manager, frontend_type, _FLOATS)
@@ -38,10 +38,10 @@ def splat(_context: Any, value: Any) -> Any:
     """Return a vector whose 16 elements have the same value."""
 
     def code(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
-        one = builder.insert_element(ir.Constant(_FLOATS, ir.Undefined), arguments[0], ir.IntType(32)(0))
-        return _pick(builder, one, [0] * LANES)
+        first_lane = builder.insert_element(ir.Constant(_FLOATS, ir.Undefined), arguments[0], ir.IntType(32)(0))
+        return _select_lanes(builder, first_lane, [0] * LANES)
 
-    return lanes(types.float32), code
+    return float_vector(types.float32), code
 
 
 @intrinsic
@@ -51,7 +51,7 @@ def add(_context: Any, a: Any, b: Any) -> Any:
     def code(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         return builder.fadd(*arguments)
 
-    return lanes(lanes, lanes), code
+    return float_vector(float_vector, float_vector), code
 
 
 @intrinsic
@@ -61,7 +61,7 @@ def multiply(_context: Any, a: Any, b: Any) -> Any:
     def code(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         return builder.fmul(*arguments)
 
-    return lanes(lanes, lanes), code
+    return float_vector(float_vector, float_vector), code
 
 
 @intrinsic
@@ -72,7 +72,7 @@ def multiply_add(_context: Any, a: Any, b: Any, c: Any) -> Any:
         a, b, c = arguments
         return builder.fadd(builder.fmul(a, b, flags=("contract",)), c, flags=("contract",))
 
-    return lanes(lanes, lanes, lanes), code
+    return float_vector(float_vector, float_vector, float_vector), code
 
 
 @intrinsic
@@ -81,9 +81,9 @@ def load(_context: Any, array: Any, start: Any) -> Any:
 
     def code(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         array_value, start_value = arguments
-        return builder.load(_place(context, builder, array, array_value, start_value, _FLOATS), align=4)
+        return builder.load(_address(context, builder, array, array_value, start_value, _FLOATS), align=4)
 
-    return lanes(array, types.int64), code
+    return float_vector(array, types.int64), code
 
 
 @intrinsic
@@ -92,10 +92,10 @@ def store(_context: Any, array: Any, start: Any, value: Any) -> Any:
 
     def code(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         array_value, start_value, value = arguments
-        builder.store(value, _place(context, builder, array, array_value, start_value, _FLOATS), align=4)
+        builder.store(value, _address(context, builder, array, array_value, start_value, _FLOATS), align=4)
         return context.get_dummy_value()
 
-    return types.void(array, types.int64, lanes), code
+    return types.void(array, types.int64, float_vector), code
 
 
 @intrinsic
@@ -105,12 +105,12 @@ def scatter(_context: Any, array: Any, start: Any, value: Any) -> Any:
     def code(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         array_value, start_value, value = arguments
         for part in range(4):
-            four = _pick(builder, value, list(range(4 * part, 4 * part + 4)))
+            four = _select_lanes(builder, value, list(range(4 * part, 4 * part + 4)))
             index = builder.add(start_value, ir.IntType(64)(LANES * part))
-            builder.store(four, _place(context, builder, array, array_value, index, four.type), align=4)
+            builder.store(four, _address(context, builder, array, array_value, index, four.type), align=4)
         return context.get_dummy_value()
 
-    return types.void(array, types.int64, lanes), code
+    return types.void(array, types.int64, float_vector), code
 
 
 def _pixel_loader(channels: int) -> Any:
@@ -122,10 +122,10 @@ def _pixel_loader(channels: int) -> Any:
         def code(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
             array_value, start_value = arguments
             bytes_type = ir.VectorType(ir.IntType(8), 4 * channels)
-            place = _place(context, builder, array, array_value, start_value, bytes_type)
-            return builder.uitofp(_pick(builder, builder.load(place, align=1), picked), _FLOATS)
+            place = _address(context, builder, array, array_value, start_value, bytes_type)
+            return builder.uitofp(_select_lanes(builder, builder.load(place, align=1), picked), _FLOATS)
 
-        return lanes(array, types.int64), code
+        return float_vector(array, types.int64), code
 
     return load_pixels
 
@@ -135,18 +135,18 @@ def _pixel_storer(channels: int) -> Any:
     def store_pixels(_context: Any, array: Any, starts: Any, value: Any) -> Any:
         def code(context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
             array_value, starts_value, value = arguments
-            levels = _levels(builder, value, array.dtype)
+            levels = _to_pixel_values(builder, value, array.dtype)
             for pixel, start in enumerate(cgutils.unpack_tuple(builder, starts_value)):
-                part = _pick(builder, levels, list(range(4 * pixel, 4 * pixel + channels)))
-                builder.store(part, _place(context, builder, array, array_value, start, part.type), align=1)
+                part = _select_lanes(builder, levels, list(range(4 * pixel, 4 * pixel + channels)))
+                builder.store(part, _address(context, builder, array, array_value, start, part.type), align=1)
             return context.get_dummy_value()
 
-        return types.void(array, starts, lanes), code
+        return types.void(array, starts, float_vector), code
 
     return store_pixels
 
 
-def _levels(builder: Any, value: Any, dtype: Any) -> Any:
+def _to_pixel_values(builder: Any, value: Any, dtype: Any) -> Any:
     """Clip values to 0 .. 255, then round them for a uint8 array, or divide them by 255 for a float32 array."""
     for bound, beyond in ((0.0, "<"), (255.0, ">")):
         limit = ir.Constant(_FLOATS, [bound] * LANES)
@@ -159,13 +159,13 @@ def _levels(builder: Any, value: Any, dtype: Any) -> Any:
     )
 
 
-def _place(context: Any, builder: Any, array_type: Any, array: Any, start: Any, vector: Any) -> Any:
+def _address(context: Any, builder: Any, array_type: Any, array: Any, start: Any, vector: Any) -> Any:
     """Return the address of the array elements from which a vector is loaded, or in which it is stored."""
     data = context.make_array(array_type)(context, builder, array).data
     return builder.bitcast(builder.gep(data, [start]), vector.as_pointer())
 
 
-def _pick(builder: Any, vector: Any, which: list[int]) -> Any:
+def _select_lanes(builder: Any, vector: Any, which: list[int]) -> Any:
     """Return a new vector that contains the selected elements of a vector."""
     mask = ir.Constant(ir.VectorType(ir.IntType(32), len(which)), which)
     return builder.shuffle_vector(vector, vector, mask)

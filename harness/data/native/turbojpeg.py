@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.data.native.jit_cache import kernel
 
-BROKEN, OTHER_SIZE = 1, 2  # results of `decode` if an image could not be read
+STATUS_BROKEN, STATUS_WRONG_SIZE = 1, 2  # results of `decode` if an image could not be read
 CHANNELS = 4  # red, green, blue and an unused byte, so that later code can load whole pixels into vector registers
 
 _LIBRARIES = ("libturbojpeg.so.0", "libturbojpeg.so", "libturbojpeg.0.dylib", "turbojpeg.dll")
@@ -33,7 +33,7 @@ _HARMLESS = tuple(
 _LONGEST_MESSAGE = 200
 
 
-def _load() -> ctypes.CDLL:
+def _load_library() -> ctypes.CDLL:
     """Load the system's libjpeg-turbo."""
     for name in _LIBRARIES:
         try:
@@ -45,10 +45,10 @@ def _load() -> ctypes.CDLL:
     raise ImportError("libjpeg-turbo is not installed (libturbojpeg.so.0; on Debian the package libturbojpeg0)")
 
 
-_LIBRARY = _load()
+_LIBRARY = _load_library()
 
 
-def _function(name: str, result: Any, *arguments: Any) -> types.ExternalFunction:
+def _bind_function(name: str, result: Any, *arguments: Any) -> types.ExternalFunction:
     """Make a function of the library callable from compiled code, under a name that is unique in this process."""
     symbol = f"harness_{name}"
     llvm.add_symbol(symbol, ctypes.cast(getattr(_LIBRARY, name), ctypes.c_void_p).value)
@@ -56,31 +56,31 @@ def _function(name: str, result: Any, *arguments: Any) -> types.ExternalFunction
 
 
 _P, _I, _N = types.intp, types.int32, types.uintp
-_start = _function("tjInitDecompress", _P)
-_end = _function("tjDestroy", _I, _P)
-_read_header = _function("tjDecompressHeader3", _I, _P, _P, _N, _P, _P, _P, _P)
-_decompress = _function("tjDecompress2", _I, _P, _P, _N, _P, _I, _I, _I, _I, _I)
-_error_code = _function("tjGetErrorCode", _I, _P)
-_error_text = _function("tjGetErrorStr2", types.voidptr, _P)
+_init_decompress = _bind_function("tjInitDecompress", _P)
+_destroy = _bind_function("tjDestroy", _I, _P)
+_read_header = _bind_function("tjDecompressHeader3", _I, _P, _P, _N, _P, _P, _P, _P)
+_decompress = _bind_function("tjDecompress2", _I, _P, _P, _N, _P, _I, _I, _I, _I, _I)
+_error_code = _bind_function("tjGetErrorCode", _I, _P)
+_error_text = _bind_function("tjGetErrorStr2", types.voidptr, _P)
 
 
 @kernel
-def make_handle() -> int:
+def create_decoder() -> int:
     """Create a decoder for use by one thread at a time.
 
     Returns 0 if there is not enough memory; `decode` then fails, because 0 is not a valid decoder.
     """
-    return _start()
+    return _init_decompress()
 
 
 @kernel
-def free_handle(handle: int) -> None:
+def destroy_decoder(handle: int) -> None:
     """Free a decoder."""
-    _end(handle)
+    _destroy(handle)
 
 
 @kernel
-def size(handle: int, data: NDArray[np.uint8]) -> tuple[int, int]:
+def read_size(handle: int, data: NDArray[np.uint8]) -> tuple[int, int]:
     """Return the height and width of a JPEG file, or (0, 0) if the data is not a JPEG file."""
     header = np.zeros(4, np.int32)  # the array receives the width, the height, and two values that are not used
     where = header.ctypes.data
@@ -92,44 +92,44 @@ def size(handle: int, data: NDArray[np.uint8]) -> tuple[int, int]:
 def decode(handle: int, data: NDArray[np.uint8], height: int, width: int, out: NDArray[np.uint8]) -> int:
     """Decode a colour or grey JPEG file of `height` x `width` pixels into `out`.
 
-    Returns 0 if the image was decoded, and otherwise BROKEN or OTHER_SIZE.
+    Returns 0 if the image was decoded, and otherwise STATUS_BROKEN or STATUS_WRONG_SIZE.
     """
     if out.size < height * width * CHANNELS:
         raise ValueError("the memory for a decoded image is smaller than the image")
-    found = size(handle, data)
-    if found[0] == 0:
-        return BROKEN
-    if found[0] != height or found[1] != width:
-        return OTHER_SIZE
+    actual = read_size(handle, data)
+    if actual[0] == 0:
+        return STATUS_BROKEN
+    if actual[0] != height or actual[1] != width:
+        return STATUS_WRONG_SIZE
     pitch, rows, columns = np.int32(CHANNELS * width), np.int32(height), np.int32(width)
     start, count = data.ctypes.data, np.uintp(data.size)
     failed = _decompress(handle, start, count, out.ctypes.data, columns, pitch, rows, _RGBX, _ACCURATE_DCT)
-    return BROKEN if failed and not (_harmless(handle) and _ends(data)) else 0
+    return STATUS_BROKEN if failed and not (_is_harmless_warning(handle) and _has_end_marker(data)) else 0
 
 
-def complaint(handle: int, status: int) -> str:
+def error_message(handle: int, status: int) -> str:
     """Say why this decoder rejected the last image, for which `decode` returned `status`."""
-    if status == OTHER_SIZE:
+    if status == STATUS_WRONG_SIZE:
         return "its size differs from the recorded one"
     return str(_LIBRARY.tjGetErrorStr2(handle).decode(errors="replace"))
 
 
-def read(data: bytes) -> NDArray[np.uint8]:
+def decode_rgb(data: bytes) -> NDArray[np.uint8]:
     """Return the RGB pixels of a JPEG file (height, width, 3); raise DataError if any pixel is missing or wrong."""
-    handle, file = make_handle(), np.frombuffer(data, np.uint8)
+    handle, file = create_decoder(), np.frombuffer(data, np.uint8)
     try:
-        height, width = size(handle, file)
+        height, width = read_size(handle, file)
         out = np.empty((height, width, CHANNELS), np.uint8)
         status = decode(handle, file, height, width, out.reshape(-1))
         if status:
-            raise DataError(f"an image cannot be decoded as JPEG: {complaint(handle, status)}")
+            raise DataError(f"an image cannot be decoded as JPEG: {error_message(handle, status)}")
         return np.ascontiguousarray(out[..., :3])
     finally:
-        free_handle(handle)
+        destroy_decoder(handle)
 
 
 @kernel
-def _harmless(handle: int) -> bool:
+def _is_harmless_warning(handle: int) -> bool:
     """Return whether the decoder's last error is only a warning after which every pixel is still correct."""
     if _error_code(handle) != _WARNING:
         return False
@@ -144,7 +144,7 @@ def _harmless(handle: int) -> bool:
 
 
 @kernel
-def _ends(data: NDArray[np.uint8]) -> bool:
+def _has_end_marker(data: NDArray[np.uint8]) -> bool:
     """Return whether the file's last marker is the end of the image and not the start of another scan.
 
     Without this check, missing data might go unnoticed, because libjpeg reports only the first of several warnings.

@@ -26,7 +26,7 @@ from harness.data.readers import (
     voc2007_boxes,
     voc2012,
 )
-from harness.data.storage.source import Source
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS, Facts
 
 
@@ -44,7 +44,7 @@ class DatasetReader(Protocol):
     LAYOUT: str
     WHERE: str
 
-    def read(self, source: Path, facts: Facts) -> Source:
+    def read(self, source: Path, facts: Facts) -> SourceDataset:
         """Read the dataset from the original files in the folder `source`."""
 
     def write_stand_in(self, target: Path, facts: Facts) -> None:

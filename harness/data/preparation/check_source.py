@@ -6,35 +6,39 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.data.storage.manifest import Numbers
-from harness.data.storage.source import SPLITS, Source
+from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import Facts
 
-UNLISTED = ("nyu-depth", "nyu-depth-labelled", "imagenette")  # datasets that are not in the paper's Table 10
+NOT_IN_TABLE_10 = ("nyu-depth", "nyu-depth-labelled", "imagenette")  # datasets that are not in the paper's Table 10
 
 
-def examine(name: str, source: Source, facts: Facts) -> None:
+def check_source(name: str, source: SourceDataset, facts: Facts) -> None:
     """Compare a dataset with the properties in specs/datasets.py, before any image is read.
 
     Raises DataError if the files belong to another dataset, are incomplete, or have inconsistent splits or labels.
     """
     labels, names, classes = source.labels, source.names, len(source.classes)
-    joined = np.concatenate([source.splits[split] for split in SPLITS])
+    every_image = np.concatenate([source.splits[split] for split in SPLITS])
     if classes != facts.classes:
-        raise DataError(f"{name}: there are {classes} classes, not {facts.classes}{_as_published(name, facts)}")
+        raise DataError(f"{name}: there are {classes} classes, not {facts.classes}{_table_10_note(name, facts)}")
     for split in SPLITS:
         numbers = source.splits[split]
         if len(numbers) != facts.images(split):
-            wanted = f"{facts.images(split)}{_as_published(name, facts)}"
+            wanted = f"{facts.images(split)}{_table_10_note(name, facts)}"
             raise DataError(f"{name}: the {split} split has {len(numbers)} images, not {wanted}; is a file missing?")
         if (np.diff(numbers) <= 0).any():
             raise DataError(f"{name}: the image numbers of the {split} split are not in ascending order")
-    if len(np.unique(joined)) != len(joined) or joined.min() < 0 or joined.max() >= len(names):
+    if len(np.unique(every_image)) != len(every_image) or every_image.min() < 0 or every_image.max() >= len(names):
         raise DataError(f"{name}: the splits overlap or contain unknown image numbers")
-    if len(labels) != len(names) or len(set(names)) != len(names) or any("\n" in one for one in names):
+    if len(labels) != len(names) or len(set(names)) != len(names) or any("\n" in image_name for image_name in names):
         raise DataError(f"{name}: there are {len(labels)} labels and {len(set(names))} names for {len(names)} images")
-    strange = joined[(labels[joined] < 0) | (labels[joined] >= classes)] if facts.record == "class" else joined[:0]
-    if strange.size:
-        first = int(strange[0])
+    mislabelled = (
+        every_image[(labels[every_image] < 0) | (labels[every_image] >= classes)]
+        if facts.record == "class"
+        else every_image[:0]
+    )
+    if mislabelled.size:
+        first = int(mislabelled[0])
         raise DataError(f"{name}: image {names[first]} has the label {labels[first]}; labels are 0 to {classes - 1}")
     absent = missing_classes(labels[source.splits["train"]], classes) if facts.record == "class" else []
     if absent:
@@ -46,5 +50,5 @@ def missing_classes(labels: Numbers, classes: int) -> list[int]:
     return np.flatnonzero(np.bincount(labels, minlength=classes) == 0).tolist()
 
 
-def _as_published(name: str, facts: Facts) -> str:
-    return "" if facts.stand_in or name in UNLISTED else " (the paper's Table 10)"
+def _table_10_note(name: str, facts: Facts) -> str:
+    return "" if facts.stand_in or name in NOT_IN_TABLE_10 else " (the paper's Table 10)"

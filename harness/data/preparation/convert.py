@@ -11,23 +11,24 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.images import Encoded, encode
+from harness.data.raw_files.images import EncodedImage, encode_image
 from harness.data.storage import targets
 from harness.data.storage.beton import Sample
 from harness.data.storage.manifest import Numbers
-from harness.data.storage.source import SPLITS, Source
+from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import Facts
 
 # a function that is called with the number of images prepared so far, and the total number
-Progress = Callable[[int, int], None]
+ProgressCallback = Callable[[int, int], None]
 
-SMALL = 224  # a side in pixels; images with a shorter side are counted as small, because training enlarges their crops
+# a side in pixels; images with a shorter side are counted as small, because training enlarges their crops
+SMALL_SIDE_PIXELS = 224
 # the total size is estimated from ten places in the dataset, with twenty consecutive images at each
-PROBES, RUN = 10, 20
+SIZE_PROBES, IMAGES_PER_PROBE = 10, 20
 
 
 @dataclass
-class Tally:
+class ConversionStats:
     """Counts how many images were converted, left out and so on during preparation."""
 
     converted: Counter[str] = field(default_factory=Counter)
@@ -39,33 +40,35 @@ class Tally:
     def __post_init__(self) -> None:
         self.converted = Counter(self.converted)  # after an interruption, the counts are read from JSON as a dict
 
-    def as_facts(self) -> dict[str, Any]:
+    def to_manifest(self) -> dict[str, Any]:
         """Return the counts in the form in which the manifest of the prepared dataset stores them."""
         return {"converted": dict(self.converted), "grey": self.grey, "small": self.small, "skipped": self.skipped}
 
 
-class Intake:
+class ImageConverter:
     """Reads the images and labels of a dataset, and encodes them for storage.
 
     A broken image raises DataError, or is left out and recorded if `skip_broken` is set.
     """
 
-    def __init__(self, name: str, source: Source, facts: Facts, skip_broken: bool, progress: Progress) -> None:
+    def __init__(
+        self, name: str, source: SourceDataset, facts: Facts, skip_broken: bool, progress: ProgressCallback
+    ) -> None:
         self.source, self.facts, self.skip_broken, self._progress = source, facts, skip_broken, progress
-        self.tally = Tally()
+        self.stats = ConversionStats()
         self._name = name
         self._split = np.full(len(source.names), "", dtype="U5")
         for split in SPLITS:
             self._split[source.splits[split]] = split
         self.done, self._total = 0, int((self._split != "").sum())
 
-    def resume(self, done: int, tally: Tally) -> None:
+    def resume(self, done: int, stats: ConversionStats) -> None:
         """Restore the progress of an interrupted preparation."""
-        self.done, self.tally = done, tally
+        self.done, self.stats = done, stats
 
     def samples(self, numbers: Numbers) -> Iterator[Sample]:
         """Yield the images with these numbers, in the given order; leave out broken ones if `skip_broken` is set."""
-        for sample, encoded, reason in parallel_map(self._attempt, numbers.tolist()):
+        for sample, encoded, reason in parallel_map(self._try_convert, numbers.tolist()):
             self.done += 1
             self._progress(self.done, self._total)
             if encoded:
@@ -73,25 +76,25 @@ class Intake:
                 yield sample
             else:
                 name, split = self.source.names[sample.index], str(self._split[sample.index])
-                self.tally.skipped.append({"name": name, "split": split, "reason": reason})
+                self.stats.skipped.append({"name": name, "split": split, "reason": reason})
 
-    def split(self, split: str) -> Numbers:
+    def kept_images(self, split: str) -> Numbers:
         """Return the numbers of a split's images, without the broken images that have been left out so far."""
         numbers = self.source.splits[split]
-        names = {one["name"] for one in self.tally.skipped}
+        names = {skipped["name"] for skipped in self.stats.skipped}
         return np.array([n for n in numbers.tolist() if self.source.names[n] not in names], dtype=np.int64)
 
     def estimated_bytes(self, numbers: Numbers) -> int:
         """Estimate how many bytes the images with the given numbers will take, by encoding a few of them."""
-        starts = np.linspace(0, max(len(numbers) - RUN, 0), PROBES).astype(int)
-        probes = np.unique((starts[:, None] + np.arange(RUN)).clip(max=len(numbers) - 1))
+        starts = np.linspace(0, max(len(numbers) - IMAGES_PER_PROBE, 0), SIZE_PROBES).astype(int)
+        probes = np.unique((starts[:, None] + np.arange(IMAGES_PER_PROBE)).clip(max=len(numbers) - 1))
         sizes = [
             len(sample.image) + len(sample.target)
-            for sample, *_ in parallel_map(self._attempt, numbers[probes].tolist())
+            for sample, *_ in parallel_map(self._try_convert, numbers[probes].tolist())
         ]
         return round(float(np.mean(sizes)) * len(numbers))
 
-    def _attempt(self, number: int) -> tuple[Sample, Encoded | None, str]:
+    def _try_convert(self, number: int) -> tuple[Sample, EncodedImage | None, str]:
         """Read one image; if the image is broken and `skip_broken` is set, return None and the reason."""
         label = int(self.source.labels[number])
         try:
@@ -105,24 +108,24 @@ class Intake:
             return Sample(b"", b"", label, number, 0, 0), None, str(error)
         return Sample(encoded.data, target, label, number, encoded.height, encoded.width), encoded, ""
 
-    def _read(self, number: int) -> tuple[Encoded, bytes]:
-        encoded, target = encode(self.source.image(number), self.facts.store), self.source.target(number)
+    def _read(self, number: int) -> tuple[EncodedImage, bytes]:
+        encoded, target = encode_image(self.source.image(number), self.facts.store), self.source.target(number)
         if self.facts.record != "class":
             try:
-                targets.check(self.facts.record, target, self.facts.classes, encoded.height, encoded.width)
+                targets.check_target(self.facts.record, target, self.facts.classes, encoded.height, encoded.width)
             except DataError as error:
                 named = f"{self.source.target_file(number)}: " if self.source.target_file else ""
                 raise DataError(f"{named}{error}") from error
         return encoded, target
 
-    def _count(self, encoded: Encoded, number: int) -> None:
+    def _count(self, encoded: EncodedImage, number: int) -> None:
         shape = [encoded.height, encoded.width]
-        first = self.tally.shape = self.tally.shape or shape
+        first = self.stats.shape = self.stats.shape or shape
         if self.facts.store == "raw" and shape != first:
             raise DataError(
                 f"{self._name}: image {self.source.names[number]} has {shape[0]} x {shape[1]} pixels, others have "
                 f"{first[0]} x {first[1]}; raw images must have one size"
             )
-        self.tally.converted.update([encoded.converted] if encoded.converted else [])
-        self.tally.grey += encoded.grey
-        self.tally.small += min(shape) < SMALL
+        self.stats.converted.update([encoded.converted] if encoded.converted else [])
+        self.stats.grey += encoded.grey
+        self.stats.small += min(shape) < SMALL_SIDE_PIXELS

@@ -11,15 +11,15 @@ from typing import Any
 import numpy as np
 
 from harness.core.atomic_write import write_json
-from harness.data.preparation.convert import Intake, Tally
-from harness.data.storage.beton import NOTHING, ROW, BetonWriter, Written
-from harness.data.storage.manifest import FORMAT, Numbers
+from harness.data.preparation.convert import ConversionStats, ImageConverter
+from harness.data.storage.beton import NOTHING_WRITTEN, ROW_DTYPE, BetonWriter, WriterState
+from harness.data.storage.manifest import FORMAT_VERSION, Numbers
 from harness.data.storage.source import SPLITS
 
-SAVED_EVERY = 10_000  # number of images after which the progress is saved; preparing them takes a few seconds
+IMAGES_PER_SAVE = 10_000  # number of images after which the progress is saved; preparing them takes a few seconds
 
 
-class Journal:
+class JournaledWriter:
     """Writes images to files, and saves the progress in a folder, which is created when it is first needed.
 
     `state.json` lists the finished files, describes the unfinished file, and says how many images have been read.
@@ -27,11 +27,11 @@ class Journal:
     end.
     """
 
-    def __init__(self, folder: Path, intake: Intake) -> None:
-        self.folder, self._intake = folder, intake
-        self._source = _fingerprint(intake)
-        self._whole: list[str] = []
-        self._begun: dict[str, Any] = {}
+    def __init__(self, folder: Path, converter: ImageConverter) -> None:
+        self.folder, self._converter = folder, converter
+        self._source = _fingerprint(converter)
+        self._finished_files: list[str] = []
+        self._current_file: dict[str, Any] = {}
 
     def resume(self) -> bool:
         """Continue an interrupted preparation of the same images; return False if there is none."""
@@ -41,58 +41,58 @@ class Journal:
             return False
         if state["source"] != self._source:
             return False
-        self._whole, self._begun = state["whole"], state["begun"]
-        self._intake.resume(state["done"], Tally(**state["tally"]))
+        self._finished_files, self._current_file = state["whole"], state["begun"]
+        self._converter.resume(state["done"], ConversionStats(**state["tally"]))
         return True
 
     def store(self, path: Path, encoding: str, numbers: Numbers) -> None:
         """Write the images with these numbers to a file; if some of them are already written, continue after them."""
-        if path.name in self._whole:
+        if path.name in self._finished_files:
             return
         read, written = self._written(path)
         with BetonWriter(path, encoding, len(numbers), written) as out:
-            before, saved = self._intake.done - read, self._intake.done
-            for sample in self._intake.samples(numbers[read:]):
+            before, saved = self._converter.done - read, self._converter.done
+            for sample in self._converter.samples(numbers[read:]):
                 out.add(sample)
-                if self._intake.done - saved >= SAVED_EVERY:
-                    saved = self._intake.done
-                    self._save(path, saved - before, out.written())
-        self._whole.append(path.name)
+                if self._converter.done - saved >= IMAGES_PER_SAVE:
+                    saved = self._converter.done
+                    self._save(path, saved - before, out.flush())
+        self._finished_files.append(path.name)
 
-    def _written(self, path: Path) -> tuple[int, Written]:
+    def _written(self, path: Path) -> tuple[int, WriterState]:
         """Return how many images of a file have been read, and which part of the file is already written."""
-        if self._begun.get("file") != path.name:
-            return 0, NOTHING
-        rows = np.fromfile(self._rows(path), ROW, self._begun["samples"])
-        return self._begun["read"], Written(rows, self._begun["end_bytes"])
+        if self._current_file.get("file") != path.name:
+            return 0, NOTHING_WRITTEN
+        rows = np.fromfile(self._rows(path), ROW_DTYPE, self._current_file["samples"])
+        return self._current_file["read"], WriterState(rows, self._current_file["end_bytes"])
 
-    def _save(self, path: Path, read: int, written: Written) -> None:
-        saved = self._begun["samples"] if self._begun.get("file") == path.name else 0
+    def _save(self, path: Path, read: int, written: WriterState) -> None:
+        saved = self._current_file["samples"] if self._current_file.get("file") == path.name else 0
         self.folder.mkdir(exist_ok=True)
         with self._rows(path).open("r+b" if saved else "wb") as out:
-            out.seek(saved * ROW.itemsize)
+            out.seek(saved * ROW_DTYPE.itemsize)
             out.write(written.rows[saved:].tobytes())
             out.flush()
             os.fsync(out.fileno())
-        self._begun = {
+        self._current_file = {
             "file": path.name,
             "read": read,
             "samples": len(written.rows),
             "end_bytes": written.end_bytes,
         }
-        state = {"source": self._source, "whole": self._whole, "begun": self._begun}
-        images = {"done": self._intake.done, "tally": vars(self._intake.tally)}
+        state = {"source": self._source, "whole": self._finished_files, "begun": self._current_file}
+        images = {"done": self._converter.done, "tally": vars(self._converter.stats)}
         write_json(self.folder / "state.json", state | images)
 
     def _rows(self, path: Path) -> Path:
         return self.folder / f"{path.name}.rows"
 
 
-def _fingerprint(intake: Intake) -> str:
+def _fingerprint(converter: ImageConverter) -> str:
     """Return a hash of everything that determines the written files, except the images themselves."""
-    source, digest = intake.source, hashlib.sha256()
-    digest.update(repr((FORMAT, ROW, intake.facts, intake.skip_broken, source.classes)).encode())
+    source, digest = converter.source, hashlib.sha256()
+    digest.update(repr((FORMAT_VERSION, ROW_DTYPE, converter.facts, converter.skip_broken, source.classes)).encode())
     digest.update("\n".join(source.names).encode())
-    for numbers in (source.labels, *(source.splits[split] for split in SPLITS), source.quickest):
+    for numbers in (source.labels, *(source.splits[split] for split in SPLITS), source.read_order):
         digest.update(b"" if numbers is None else np.ascontiguousarray(numbers, np.int64).tobytes())
     return digest.hexdigest()

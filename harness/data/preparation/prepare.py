@@ -19,37 +19,44 @@ from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
 from harness.core.units import format_bytes
 from harness.data.preparation.catalogue import find_reader, subset_percents
-from harness.data.preparation.check_source import examine
-from harness.data.preparation.convert import Intake, Progress
-from harness.data.preparation.journal import Journal
+from harness.data.preparation.check_source import check_source
+from harness.data.preparation.convert import ImageConverter, ProgressCallback
+from harness.data.preparation.journal import JournaledWriter
 from harness.data.preparation.staging import Report, StagingFolders, explain_write_errors, lock_dataset
-from harness.data.raw_files.images import LIMITED
-from harness.data.readers.digits import digits
-from harness.data.readers.own import read_own
+from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
+from harness.data.readers.digits import read_digits
+from harness.data.readers.own import read_own_images
 from harness.data.storage.beton import ENCODINGS
-from harness.data.storage.dataset_names import check_own_name, facts_of, generated, prepare_command
-from harness.data.storage.manifest import FORMAT, Manifest, Numbers, file_facts, save_list, split_id
-from harness.data.storage.prepared_dataset import BETONS, JOINED, NAMES, open_dataset
-from harness.data.storage.source import SPLITS, Source
-from harness.data.storage.splits import balanced_subset, listed
+from harness.data.storage.dataset_names import check_own_name, command_to_prepare, dataset_facts, is_generated
+from harness.data.storage.manifest import (
+    FORMAT_VERSION,
+    Manifest,
+    Numbers,
+    compute_split_id,
+    save_image_list,
+    size_and_sha256,
+)
+from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, COMBINED_SPLITS, NAMES_FILE, open_dataset
+from harness.data.storage.source import SPLITS, SourceDataset
+from harness.data.storage.splits import balanced_subset, read_image_list
 from harness.specs.datasets import DATASETS, Facts, find_own
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
 
 
-def quiet(_done: int, _total: int) -> None:
+def no_progress(_done: int, _total: int) -> None:
     """Show no progress while images are prepared."""
 
 
-def prepare(
+def prepare_dataset(
     name: str,
     directory: Path,
     report: Report,
     *,
     source: Path | None = None,
     skip_broken: bool = False,
-    progress: Progress = quiet,
+    progress: ProgressCallback = no_progress,
 ) -> Manifest:
     """Write the dataset `name` to the folder `directory`/`name`, unless it is already prepared.
 
@@ -57,24 +64,24 @@ def prepare(
     digits and for generated datasets. If several processes prepare the same dataset, one of them does the work, and the
     others wait for the result.
     """
-    facts_of(name)
-    if source and generated(name):
+    dataset_facts(name)
+    if source and is_generated(name):
         raise DataError(f"{name} is generated and takes no --source")
-    found = _already(name, directory, report)
-    if found:
-        return found
-    _check_source(name, source)
-    with lock_dataset(name, directory, report) as scratch:
-        found = _already(name, directory, report)
-        if found:
-            return found
+    manifest = _existing_manifest(name, directory, report)
+    if manifest:
+        return manifest
+    _require_source_folder(name, source)
+    with lock_dataset(name, directory, report) as staging:
+        manifest = _existing_manifest(name, directory, report)
+        if manifest:
+            return manifest
         report(f"{name}: reading the image lists")
-        images = _source(name, facts_of(name), scratch, source)
+        images = _open_source(name, dataset_facts(name), staging, source)
         origin = source.resolve().name if source else "generated"
-        return _prepare(name, images, origin, scratch, report, skip_broken, progress)
+        return _convert_and_install(name, images, origin, staging, report, skip_broken, progress)
 
 
-def prepare_own(
+def prepare_own_dataset(
     name: str,
     directory: Path,
     report: Report,
@@ -82,7 +89,7 @@ def prepare_own(
     *,
     longest_side: int | None = None,
     skip_broken: bool = False,
-    progress: Progress = quiet,
+    progress: ProgressCallback = no_progress,
 ) -> Manifest:
     """Write the dataset `name` from a user's own images, unless it is already prepared from the same images.
 
@@ -91,59 +98,63 @@ def prepare_own(
     `directory`/`name` exists and contains anything else.
     """
     check_own_name(name)
-    source, facts = read_own(images, lambda line: report(f"{name}: {line}"))
-    facts = replace(facts, store=f"{LIMITED}{longest_side}") if longest_side else facts
-    with lock_dataset(name, directory, report) as scratch:
+    source, facts = read_own_images(images, lambda line: report(f"{name}: {line}"))
+    facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
+    with lock_dataset(name, directory, report) as staging:
         find_own(directory)
-        if scratch.final.exists() and DATASETS.get(name) != facts:
-            problem = f"{scratch.final} exists already, and was not prepared from the same images"
+        if staging.final.exists() and DATASETS.get(name) != facts:
+            problem = f"{staging.final} exists already, and was not prepared from the same images"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")
         DATASETS[name] = facts
         origin = images.resolve().name if isinstance(images, Path) else "parquet files"
-        found = _already(name, directory, report)
-        return found or _prepare(name, source, origin, scratch, report, skip_broken, progress)
+        manifest = _existing_manifest(name, directory, report)
+        return manifest or _convert_and_install(name, source, origin, staging, report, skip_broken, progress)
 
 
-def add_list(name: str, directory: Path, title: str, file: Path, report: Report) -> None:
+def add_image_list(name: str, directory: Path, title: str, file: Path, report: Report) -> None:
     """Add a list of training images to a prepared dataset, as a new split named `title`.
 
     `file` is a text file that contains the original name of one image per line.
     """
-    if not re.fullmatch(r"[a-z0-9][a-z0-9.-]*", title) or title in (*SPLITS, *JOINED) or title.startswith("balanced-"):
+    if (
+        not re.fullmatch(r"[a-z0-9][a-z0-9.-]*", title)
+        or title in (*SPLITS, *COMBINED_SPLITS)
+        or title.startswith("balanced-")
+    ):
         raise DataError(f"a list cannot be named {title!r}; use lowercase letters, digits and dashes, as in simclr-1")
     with lock_dataset(name, directory, report):
         dataset = open_dataset(name, directory)
-        names = (dataset.folder / NAMES).read_text().splitlines()
-        numbers = listed(file, names, dataset.numbers("train+valid"))
+        names = (dataset.folder / NAMES_FILE).read_text().splitlines()
+        numbers = read_image_list(file, names, dataset.image_numbers("train+valid"))
         if title in dataset.manifest.lists:
-            if np.array_equal(dataset.numbers(title), numbers):
+            if np.array_equal(dataset.image_numbers(title), numbers):
                 report(f"{name}: the list {title} already exists")
                 return
             raise DataError(f"{dataset.folder} already has another list named {title}; choose another name")
         with explain_write_errors(directory):
-            lists = {**dataset.manifest.lists, title: save_list(dataset.folder, title, numbers)}
+            lists = {**dataset.manifest.lists, title: save_image_list(dataset.folder, title, numbers)}
             replace(dataset.manifest, lists=lists).save(dataset.folder)
     report(f"{name}: {title} lists {len(numbers)} images")
 
 
-def _already(name: str, directory: Path, report: Report) -> Manifest | None:
+def _existing_manifest(name: str, directory: Path, report: Report) -> Manifest | None:
     try:
-        found = open_dataset(name, directory).manifest
+        manifest = open_dataset(name, directory).manifest
     except DataError:
         return None
     report(f"{name}: already prepared in {directory / name}; remove that folder to prepare it again")
-    return found
+    return manifest
 
 
-def _check_source(name: str, source: Path | None) -> None:
+def _require_source_folder(name: str, source: Path | None) -> None:
     """Raise DataError if the original files are missing.
 
     The error says which files are needed and where to get them.
     """
-    if generated(name):
+    if is_generated(name):
         return
-    if facts_of(name).own:
-        raise DataError(f"{name} is damaged, and consists of your own images", f"run {prepare_command(name)}")
+    if dataset_facts(name).own:
+        raise DataError(f"{name} is damaged, and consists of your own images", f"run {command_to_prepare(name)}")
     reader = find_reader(name)
     wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"
     if source is None:
@@ -152,38 +163,38 @@ def _check_source(name: str, source: Path | None) -> None:
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
 
 
-def _prepare(
+def _convert_and_install(
     name: str,
-    source: Source,
+    source: SourceDataset,
     origin: str,
-    scratch: StagingFolders,
+    staging: StagingFolders,
     report: Report,
     skip_broken: bool,
-    progress: Progress,
+    progress: ProgressCallback,
 ) -> Manifest:
-    facts, directory = facts_of(name), scratch.final.parent
-    examine(name, source, facts)
-    intake = Intake(name, source, facts, skip_broken, progress)
-    journal = Journal(scratch.journal, intake)
+    facts, directory = dataset_facts(name), staging.final.parent
+    check_source(name, source, facts)
+    converter = ImageConverter(name, source, facts, skip_broken, progress)
+    journal = JournaledWriter(staging.journal, converter)
     if journal.resume():
-        report(f"{name}: resuming after {intake.done} images that an interrupted preparation has written")
+        report(f"{name}: resuming after {converter.done} images that an interrupted preparation has written")
     else:
-        for path in (scratch.journal, scratch.new):
+        for path in (staging.journal, staging.new):
             shutil.rmtree(path, ignore_errors=True)
-    _check_space(name, intake, scratch, report)
+    _check_space(name, converter, staging, report)
     with explain_write_errors(directory):
-        scratch.new.mkdir(exist_ok=True)
-        manifest = _write(name, intake, journal, scratch.new, origin)
-        wrong = manifest.mismatch(name, facts)
-        if wrong:
-            raise DataError(f"{name}: {wrong}")
-        manifest.save(scratch.new)
-        scratch.finish()
-    _say(name, manifest, scratch.final, report)
+        staging.new.mkdir(exist_ok=True)
+        manifest = _write_files(name, converter, journal, staging.new, origin)
+        mismatch = manifest.find_mismatch(name, facts)
+        if mismatch:
+            raise DataError(f"{name}: {mismatch}")
+        manifest.save(staging.new)
+        staging.finish()
+    _report_summary(name, manifest, staging.final, report)
     return manifest
 
 
-def _source(name: str, facts: Facts, scratch: StagingFolders, folder: Path | None) -> Source:
+def _open_source(name: str, facts: Facts, staging: StagingFolders, folder: Path | None) -> SourceDataset:
     """Open a dataset in the form in which its owner distributes it.
 
     For a stand-in, which is a small imitation of a dataset, the files are generated first, and then read like the real
@@ -192,32 +203,34 @@ def _source(name: str, facts: Facts, scratch: StagingFolders, folder: Path | Non
     if folder:
         return find_reader(name).read(folder, facts)
     if name == "digits":
-        made = digits()
-        if split_id(made.splits) != facts.split_id:
-            raise DataError(f"{name}: its splits have the id {split_id(made.splits)}, not {facts.split_id}")
-        return made
+        digits = read_digits()
+        if compute_split_id(digits.splits) != facts.split_id:
+            raise DataError(f"{name}: its splits have the id {compute_split_id(digits.splits)}, not {facts.split_id}")
+        return digits
     reader = find_reader(name)
-    with explain_write_errors(scratch.official.parent):
-        scratch.official.mkdir()
-        reader.write_stand_in(scratch.official, facts)
-    return reader.read(scratch.official, facts)
+    with explain_write_errors(staging.stand_in_source.parent):
+        staging.stand_in_source.mkdir()
+        reader.write_stand_in(staging.stand_in_source, facts)
+    return reader.read(staging.stand_in_source, facts)
 
 
-def _stored(source: Source, file: str) -> Numbers:
+def _images_in_file(source: SourceDataset, file: str) -> Numbers:
     """Return which images belong in a file, by number, in the order in which they can be read fastest."""
-    return _ordered(source, np.concatenate([source.splits[split] for split in SPLITS if BETONS[split] == file]))
+    return _in_read_order(
+        source, np.concatenate([source.splits[split] for split in SPLITS if BETON_BY_SPLIT[split] == file])
+    )
 
 
-def _ordered(source: Source, numbers: Numbers) -> Numbers:
-    if source.quickest is None:
+def _in_read_order(source: SourceDataset, numbers: Numbers) -> Numbers:
+    if source.read_order is None:
         return np.sort(numbers)
-    return source.quickest[np.isin(source.quickest, numbers)]
+    return source.read_order[np.isin(source.read_order, numbers)]
 
 
-def _check_space(name: str, intake: Intake, scratch: StagingFolders, report: Report) -> None:
-    numbers = _ordered(intake.source, np.concatenate([intake.source.splits[split] for split in SPLITS]))
-    directory, written = scratch.final.parent, sum(path.stat().st_size for path in scratch.new.glob("*.beton"))
-    needed, free = max(0, intake.estimated_bytes(numbers) - written), shutil.disk_usage(directory).free
+def _check_space(name: str, converter: ImageConverter, staging: StagingFolders, report: Report) -> None:
+    numbers = _in_read_order(converter.source, np.concatenate([converter.source.splits[split] for split in SPLITS]))
+    directory, written = staging.final.parent, sum(path.stat().st_size for path in staging.new.glob("*.beton"))
+    needed, free = max(0, converter.estimated_bytes(numbers) - written), shutil.disk_usage(directory).free
     report(f"{name}: {len(numbers)} images, about {format_bytes(needed)}; {format_bytes(free)} are free in {directory}")
     if needed > free:
         raise DataError(
@@ -226,14 +239,16 @@ def _check_space(name: str, intake: Intake, scratch: StagingFolders, report: Rep
         )
 
 
-def _write(name: str, intake: Intake, journal: Journal, folder: Path, origin: str) -> Manifest:
+def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter, folder: Path, origin: str) -> Manifest:
     """Write all files of a prepared dataset except its manifest, and return the manifest."""
-    source, facts = intake.source, intake.facts
+    source, facts = converter.source, converter.facts
     encoding = ENCODINGS[facts.store == "raw"]
-    for file in dict.fromkeys(BETONS.values()):
-        journal.store(folder / file, encoding, _stored(source, file))
-    write_durably(folder / NAMES, lambda file: file.writelines(f"{one}\n".encode() for one in source.names))
-    lists = {split: intake.split(split) for split in SPLITS}
+    for file in dict.fromkeys(BETON_BY_SPLIT.values()):
+        journal.store(folder / file, encoding, _images_in_file(source, file))
+    write_durably(
+        folder / NAMES_FILE, lambda file: file.writelines(f"{image_name}\n".encode() for image_name in source.names)
+    )
+    lists = {split: converter.kept_images(split) for split in SPLITS}
     for percent in subset_percents(name):
         subset = balanced_subset(source.digests or source.names, source.labels, lists["train"], percent, SUBSET_SALT)
         lists[f"balanced-{percent}"] = subset
@@ -241,32 +256,32 @@ def _write(name: str, intake: Intake, journal: Journal, folder: Path, origin: st
     return Manifest(
         dataset=name,
         version=facts.version,
-        format=FORMAT,
+        format=FORMAT_VERSION,
         split_id=facts.split_id,
         record=facts.record,
         store=facts.store,
         encoding=encoding,
         classes=list(source.classes),
         counts={split: len(lists[split]) for split in SPLITS},
-        class_counts={split: _by_class(source, lists[split]) for split in SPLITS if by_class},
-        images=intake.tally.as_facts(),
-        lists={title: save_list(folder, title, numbers) for title, numbers in lists.items()},
-        files={file: file_facts(folder / file) for file in (*dict.fromkeys(BETONS.values()), NAMES)},
+        class_counts={split: _count_by_class(source, lists[split]) for split in SPLITS if by_class},
+        images=converter.stats.to_manifest(),
+        lists={title: save_image_list(folder, title, numbers) for title, numbers in lists.items()},
+        files={file: size_and_sha256(folder / file) for file in (*dict.fromkeys(BETON_BY_SPLIT.values()), NAMES_FILE)},
         source=origin,
     )
 
 
-def _by_class(source: Source, numbers: Numbers) -> list[int]:
+def _count_by_class(source: SourceDataset, numbers: Numbers) -> list[int]:
     return np.bincount(source.labels[numbers], minlength=len(source.classes)).tolist()
 
 
-def _say(name: str, manifest: Manifest, folder: Path, report: Report) -> None:
+def _report_summary(name: str, manifest: Manifest, folder: Path, report: Report) -> None:
     images, size = manifest.images, sum(file["bytes"] for file in manifest.files.values())
     counts = ", ".join(f"{split} {manifest.counts[split]}" for split in SPLITS)
     for kind, count in images["converted"].items():
         report(f"{name}: {count} converted to JPEG: {kind}")
-    for one in images["skipped"]:
-        report(f"{name}: left out of {one['split']}: {one['name']}: {one['reason']}")
+    for skipped in images["skipped"]:
+        report(f"{name}: left out of {skipped['split']}: {skipped['name']}: {skipped['reason']}")
     if images["grey"]:
         report(f"{name}: {images['grey']} grey images")
     if images["small"] and manifest.encoding != "rgb":

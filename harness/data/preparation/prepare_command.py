@@ -11,22 +11,22 @@ from harness.core.limited_process import ROOM, run_limited
 from harness.core.parallel_map import cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
-from harness.data.preparation.prepare import add_list, prepare_own
-from harness.data.preparation.prepare import prepare as write
-from harness.data.preparation.verify import check
+from harness.data.preparation.prepare import add_image_list, prepare_dataset, prepare_own_dataset
+from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
-from harness.data.readers.own import MOST
-from harness.data.storage.dataset_names import facts_of, full_name, generated
-from harness.data.storage.manifest import FILE
+from harness.data.readers.own import MAX_IMAGES
+from harness.data.storage.dataset_names import dataset_facts, full_dataset_name, is_generated
+from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, find_own
 
 Say = Callable[[str], None]
 
-# The memory limit for preparing a dataset from its original files is the sum of three parts. MEMORY_BYTES is enough to
-# decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all cores decode
-# images at the same time. The memory limit grows by BYTES_PER_IMAGE for each image, to store the image's name.
-MEMORY_BYTES, BYTES_PER_CORE, BYTES_PER_IMAGE = 1_500_000_000, 100_000_000, 1_500
+# The memory limit for preparing a dataset from its original files is the sum of three parts. BASE_MEMORY_BYTES is
+# enough to decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all
+# cores decode images at the same time. The memory limit grows by BYTES_PER_IMAGE for each image, to store the image's
+# name.
+BASE_MEMORY_BYTES, BYTES_PER_CORE, BYTES_PER_IMAGE = 1_500_000_000, 100_000_000, 1_500
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,36 +48,36 @@ class PrepareOptions:
         return self.imagefolder or self.parquet
 
 
-def prepare(dataset: str | None, options: PrepareOptions, directory: Path, say: Say) -> int:
+def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: Say) -> int:
     """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
     find_own(directory)
     if dataset is None:
         if options != PrepareOptions():
             raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
-        return _list(directory, say)
-    name = dataset if options.own else full_name(dataset, options.stand_in, options.longest_side)
+        return _list_datasets(directory, say)
+    name = dataset if options.own else full_dataset_name(dataset, options.stand_in, options.longest_side)
     if options.check:
-        return _check(name, directory, say)
+        return _verify_with_progress(name, directory, say)
     files = options.own or options.source
     if files is None:
-        _write(name, options, directory, say)
+        _prepare_with_progress(name, options, directory, say)
     else:
-        images = MOST if options.own else facts_of(name).images("train+valid+test")
-        room = MEMORY_BYTES + BYTES_PER_CORE * cores() + BYTES_PER_IMAGE * images
-        run_limited(_write, name, options, directory, say, room=room, files=files)
+        images = MAX_IMAGES if options.own else dataset_facts(name).images("train+valid+test")
+        memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * cores() + BYTES_PER_IMAGE * images
+        run_limited(_prepare_with_progress, name, options, directory, say, room=memory_bytes, files=files)
         find_own(directory)
     for title, file in options.lists:
-        room = ROOM + BYTES_PER_IMAGE * facts_of(name).images("train+valid+test")
-        run_limited(_add_list, name, directory, title, file, say, room=room, files=file)
+        memory_bytes = ROOM + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
+        run_limited(_add_list_in_child, name, directory, title, file, say, room=memory_bytes, files=file)
     return 0
 
 
-def _add_list(name: str, directory: Path, title: str, file: Path, say: Say) -> None:
+def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: Say) -> None:
     find_own(directory)  # a child process does not know the user's own datasets yet
-    add_list(name, directory, title, file, say)
+    add_image_list(name, directory, title, file, say)
 
 
-def ready(names: Iterable[str], directory: Path, say: Say) -> None:
+def generate_missing_datasets(names: Iterable[str], directory: Path, say: Say) -> None:
     """Generate all missing datasets that need no files from their owners.
 
     If a missing dataset needs files from its owner, raise DataError with the command that prepares it.
@@ -86,36 +86,36 @@ def ready(names: Iterable[str], directory: Path, say: Say) -> None:
         try:
             open_dataset(name, directory)
         except DataError:
-            if not generated(name):
+            if not is_generated(name):
                 raise
-            prepare(name, PrepareOptions(), directory, say)
+            run_prepare_command(name, PrepareOptions(), directory, say)
 
 
-def _write(name: str, options: PrepareOptions, directory: Path, say: Say) -> None:
+def _prepare_with_progress(name: str, options: PrepareOptions, directory: Path, say: Say) -> None:
     with ProgressBar(name, say) as bar:
         if options.own:
             side, skips = options.longest_side, options.skip_broken
-            prepare_own(name, directory, say, options.own, longest_side=side, skip_broken=skips, progress=bar)
+            prepare_own_dataset(name, directory, say, options.own, longest_side=side, skip_broken=skips, progress=bar)
         else:
-            write(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
+            prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
 
 
-def _check(name: str, directory: Path, say: Say) -> int:
+def _verify_with_progress(name: str, directory: Path, say: Say) -> int:
     with ProgressBar(name, say) as bar:
-        findings = check(name, directory, bar)
+        findings = verify_dataset(name, directory, bar)
     for finding in findings or ["ok"]:
         say(f"{name}: {finding}")
     return 1 if findings else 0
 
 
-def _list(directory: Path, say: Say) -> int:
+def _list_datasets(directory: Path, say: Say) -> int:
     """Print for every dataset which versions are prepared, which files the dataset needs, and where to get them."""
-    prepared = [name for name in DATASETS if (directory / name / FILE).exists()]
+    prepared = [name for name in DATASETS if (directory / name / MANIFEST_FILE).exists()]
     own = [name for name in prepared if DATASETS[name].own]
 
     def summary(name: str, title: str) -> str:
         versions = ", ".join(other for other in prepared if (other if other in own else original_name(other)) == name)
-        facts = facts_of(name)
+        facts = dataset_facts(name)
         count = f"{facts.images('train+valid+test')} images" + (f", {facts.classes} classes" if facts.classes else "")
         return f"{name}: {title}, {count}; {f'prepared: {versions}' if versions else 'not prepared'}"
 

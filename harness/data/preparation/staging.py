@@ -24,30 +24,30 @@ class StagingFolders:
     @property
     def new(self) -> Path:
         """Return the folder in which the dataset is written; it gets its final name at the end."""
-        return self._named("partial")
+        return self._hidden_folder("partial")
 
     @property
     def old(self) -> Path:
         """Return the temporary name for an existing version of the dataset that is being replaced."""
-        return self._named("old.partial")
+        return self._hidden_folder("old.partial")
 
     @property
-    def official(self) -> Path:
+    def stand_in_source(self) -> Path:
         """Return the folder for the files of a small generated dataset, which have the layout of the real dataset."""
-        return self._named("source.partial")
+        return self._hidden_folder("source.partial")
 
     @property
     def journal(self) -> Path:
         """Return the folder in which the progress of an unfinished dataset is saved."""
-        return self._named("journal.partial")
+        return self._hidden_folder("journal.partial")
 
-    def _named(self, suffix: str) -> Path:
+    def _hidden_folder(self, suffix: str) -> Path:
         return self.final.parent / f".{self.final.name}.{suffix}"
 
     def clear(self) -> None:
         """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
         kept = (self.new, self.journal) if self.journal.exists() and self.new.exists() else ()
-        for path in {self.new, self.journal, self.old, self.official}.difference(kept):
+        for path in {self.new, self.journal, self.old, self.stand_in_source}.difference(kept):
             if path.is_symlink():  # the user has stored the dataset in another place and linked to it
                 path.unlink()
             elif path.exists():
@@ -63,7 +63,7 @@ class StagingFolders:
 @contextmanager
 def lock_dataset(name: str, directory: Path, report: Report) -> Iterator[StagingFolders]:
     """Lock a dataset, so that no other process can prepare it at the same time, and yield its temporary folders."""
-    scratch = StagingFolders(directory / name)
+    staging = StagingFolders(directory / name)
     with explain_write_errors(directory):
         directory.mkdir(parents=True, exist_ok=True)
         lock = (directory / f".{name}.lock").open("w")
@@ -74,10 +74,10 @@ def lock_dataset(name: str, directory: Path, report: Report) -> Iterator[Staging
             report(f"{name}: waiting for another process that is preparing it")
             fcntl.flock(lock, fcntl.LOCK_EX)
         try:
-            scratch.clear()
-            yield scratch
+            staging.clear()
+            yield staging
         finally:
-            scratch.clear()
+            staging.clear()
 
 
 @contextmanager

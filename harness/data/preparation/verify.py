@@ -9,65 +9,72 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.preparation.convert import Progress
-from harness.data.raw_files.images import fault
+from harness.data.preparation.convert import ProgressCallback
+from harness.data.raw_files.images import find_jpeg_problem
 from harness.data.storage import targets
 from harness.data.storage.beton import ENCODINGS, Beton
-from harness.data.storage.dataset_names import facts_of
-from harness.data.storage.manifest import Manifest, Numbers, file_facts, list_file, load, load_list
-from harness.data.storage.prepared_dataset import BETONS, NAMES
+from harness.data.storage.dataset_names import dataset_facts
+from harness.data.storage.manifest import (
+    Manifest,
+    Numbers,
+    image_list_path,
+    load_image_list,
+    load_manifest,
+    size_and_sha256,
+)
+from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, NAMES_FILE
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import Facts
 
 
-def check(name: str, directory: Path, progress: Progress) -> list[str]:
+def verify_dataset(name: str, directory: Path, progress: ProgressCallback) -> list[str]:
     """Return a sentence for each problem of the prepared dataset `name`; an empty list means that it is intact."""
-    facts, folder = facts_of(name), directory / name
+    facts, folder = dataset_facts(name), directory / name
     try:
-        manifest = load(folder, name, facts)
+        manifest = load_manifest(folder, name, facts)
     except DataError as error:
         return [str(error)]
-    return list(Check(folder, manifest, facts, progress).findings())
+    return list(DatasetVerifier(folder, manifest, facts, progress).find_problems())
 
 
-class Check:
+class DatasetVerifier:
     """Verifies a prepared dataset, from the hashes of its files to every image."""
 
-    def __init__(self, folder: Path, manifest: Manifest, facts: Facts, progress: Progress) -> None:
+    def __init__(self, folder: Path, manifest: Manifest, facts: Facts, progress: ProgressCallback) -> None:
         self.folder, self.manifest, self.facts, self._progress = folder, manifest, facts, progress
         self._done, self._total = 0, sum(manifest.counts.values())
         self._lists: dict[str, Numbers] = {}
 
-    def findings(self) -> Iterator[str]:
+    def find_problems(self) -> Iterator[str]:
         """Yield all problems; after a problem in one file, the other files are still checked."""
         for file in self.manifest.files:
-            yield from self._file(file)
+            yield from self._verify_file(file)
         for title in self.manifest.lists:
-            yield from self._list(title)
+            yield from self._verify_list(title)
         if all(split in self._lists for split in SPLITS):
-            yield from self._division()
-        for file in dict.fromkeys(BETONS.values()):
+            yield from self._verify_splits()
+        for file in dict.fromkeys(BETON_BY_SPLIT.values()):
             try:
-                yield from self._beton(file, Beton(self.folder / file))
+                yield from self._verify_beton(file, Beton(self.folder / file))
             except DataError as error:
                 yield str(error)
 
-    def _file(self, file: str) -> Iterator[str]:
+    def _verify_file(self, file: str) -> Iterator[str]:
         stated = self.manifest.files[file]
         try:
-            found = file_facts(self.folder / file)
+            actual = size_and_sha256(self.folder / file)
         except OSError as error:
             yield f"{self.folder / file} cannot be read ({error.strerror})"
             return
-        if found["bytes"] != stated["bytes"]:
-            yield f"{self.folder / file} has {found['bytes']} bytes, not {stated['bytes']}"
-        elif found["sha256"] != stated["sha256"]:
-            yield f"{self.folder / file} has changed since it was written: its sha256 is {found['sha256']}"
+        if actual["bytes"] != stated["bytes"]:
+            yield f"{self.folder / file} has {actual['bytes']} bytes, not {stated['bytes']}"
+        elif actual["sha256"] != stated["sha256"]:
+            yield f"{self.folder / file} has changed since it was written: its sha256 is {actual['sha256']}"
 
-    def _list(self, title: str) -> Iterator[str]:
-        path = list_file(self.folder, title)
+    def _verify_list(self, title: str) -> Iterator[str]:
+        path = image_list_path(self.folder, title)
         try:
-            numbers = load_list(self.folder, self.manifest, title)
+            numbers = load_image_list(self.folder, self.manifest, title)
         except DataError as error:
             yield str(error)
             return
@@ -77,64 +84,68 @@ class Check:
         if len(numbers) != self.manifest.counts.get(title, len(numbers)):
             yield f"{path} lists {len(numbers)} images, not {self.manifest.counts[title]}"
 
-    def _division(self) -> Iterator[str]:
+    def _verify_splits(self) -> Iterator[str]:
         """Check that no image belongs to two splits, and that subsets contain only training images."""
-        joined = np.concatenate([self._lists[split] for split in SPLITS])
-        if len(np.unique(joined)) != len(joined):
+        every_image = np.concatenate([self._lists[split] for split in SPLITS])
+        if len(np.unique(every_image)) != len(every_image):
             yield f"{self.folder / 'lists'}: an image is in more than one split"
         training = np.concatenate([self._lists["train"], self._lists["valid"]])
         for title, numbers in self._lists.items():
             if title not in SPLITS and not np.isin(numbers, training).all():
-                yield f"{list_file(self.folder, title)} lists images that are not for training"
+                yield f"{image_list_path(self.folder, title)} lists images that are not for training"
 
-    def _beton(self, file: str, beton: Beton) -> Iterator[str]:
-        splits = [split for split in SPLITS if BETONS[split] == file]
-        if beton.encoding != self.manifest.encoding or (beton.encoding == ENCODINGS[1] and not beton.uniform):
+    def _verify_beton(self, file: str, beton: Beton) -> Iterator[str]:
+        splits = [split for split in SPLITS if BETON_BY_SPLIT[split] == file]
+        if beton.encoding != self.manifest.encoding or (beton.encoding == ENCODINGS[1] and not beton.has_uniform_size):
             yield f"{beton.path} does not contain {self.manifest.encoding} images, as the manifest says"
         if all(split in self._lists for split in splits):
             wanted = np.sort(np.concatenate([self._lists[split] for split in splits]))
             if not np.array_equal(beton.indices, wanted):
                 yield f"{beton.path} does not contain exactly the listed images, in ascending order"
         for split in splits:
-            yield from self._classes(split, beton)
-        names = self._names()
-        for position, wrong in parallel_map(
-            lambda position: (position, self._image(beton, position)), range(len(beton))
+            yield from self._verify_classes(split, beton)
+        names = self._read_names()
+        for position, problem in parallel_map(
+            lambda position: (position, self._image_problem(beton, position)), range(len(beton))
         ):
             self._done += 1
             self._progress(self._done, max(self._total, self._done))
-            if wrong:
+            if problem:
                 number = int(beton.indices[position])
-                yield f"{beton.path}: image {number} ({names.get(number, 'without a name')}): {wrong}"
+                yield f"{beton.path}: image {number} ({names.get(number, 'without a name')}): {problem}"
 
-    def _classes(self, split: str, beton: Beton) -> Iterator[str]:
+    def _verify_classes(self, split: str, beton: Beton) -> Iterator[str]:
         """Check the labels and the number of images of each class, for datasets whose images have exactly one class."""
         stated = self.manifest.class_counts.get(split)
         if stated is None or split not in self._lists:
             return
         labels = beton.labels[np.isin(beton.indices, self._lists[split])]
-        strange = labels[(labels < 0) | (labels >= self.facts.classes)]
-        if strange.size:
-            yield f"{beton.path}: a {split} image has the label {strange[0]}; labels are 0 to {self.facts.classes - 1}"
+        invalid = labels[(labels < 0) | (labels >= self.facts.classes)]
+        if invalid.size:
+            yield f"{beton.path}: a {split} image has the label {invalid[0]}; labels are 0 to {self.facts.classes - 1}"
             return
-        found = np.bincount(labels, minlength=self.facts.classes).tolist()
-        for label, (held, wanted) in enumerate(zip(found, stated, strict=True)):
-            if held != wanted:
-                yield f"{beton.path}: the {split} split has {held} images of class {label}, not {wanted}"
+        counts = np.bincount(labels, minlength=self.facts.classes).tolist()
+        for label, (actual, wanted) in enumerate(zip(counts, stated, strict=True)):
+            if actual != wanted:
+                yield f"{beton.path}: the {split} split has {actual} images of class {label}, not {wanted}"
 
-    def _names(self) -> dict[int, str]:
+    def _read_names(self) -> dict[int, str]:
         try:
-            return dict(enumerate((self.folder / NAMES).read_text().splitlines()))
-        except (OSError, UnicodeDecodeError):  # `_file` has already reported this problem
+            return dict(enumerate((self.folder / NAMES_FILE).read_text().splitlines()))
+        except (OSError, UnicodeDecodeError):  # `_verify_file` has already reported this problem
             return {}
 
-    def _image(self, beton: Beton, position: int) -> str | None:
+    def _image_problem(self, beton: Beton, position: int) -> str | None:
         height, width = int(beton.heights[position]), int(beton.widths[position])
-        wrong = fault(beton.image(position).tobytes(), height, width) if beton.encoding == ENCODINGS[0] else None
-        if wrong or self.facts.record == "class":
-            return wrong
+        problem = (
+            find_jpeg_problem(beton.image(position).tobytes(), height, width)
+            if beton.encoding == ENCODINGS[0]
+            else None
+        )
+        if problem or self.facts.record == "class":
+            return problem
         try:
-            targets.check(self.facts.record, beton.target(position), self.facts.classes, height, width)
+            targets.check_target(self.facts.record, beton.target(position), self.facts.classes, height, width)
         except DataError as error:
             return str(error)
         return None

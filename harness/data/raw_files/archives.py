@@ -27,19 +27,19 @@ from harness.core.errors import DataError
 # These errors mean that an archive is damaged. zipfile raises RuntimeError if a file in the archive is encrypted, or
 # compressed by an unknown method. For a damaged archive, gzip raises an OSError, which may also come from the file
 # system.
-_DAMAGE = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError)
-_COMPRESSED: dict[bytes, Callable[[Path], Any]] = {
+_DAMAGE_ERRORS = (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError)
+_DECOMPRESSORS: dict[bytes, Callable[[Path], Any]] = {
     b"\x1f\x8b": gzip.GzipFile,
     b"BZh": bz2.BZ2File,
     b"\xfd7zXZ": lzma.LZMAFile,
 }
 _ZIPPED_KINDS = (0, 4, 8)  # file types that a zip archive may contain: unspecified, folder, and regular file
-# the unpacked data may have at most GROWTH times the size of the archive, plus ROOM bytes
-GROWTH, ROOM = 50, 100_000_000
-_CHUNK = 1 << 20
+# the unpacked data may have at most MAX_EXPANSION_FACTOR times the size of the archive, plus SPARE_BYTES bytes
+MAX_EXPANSION_FACTOR, SPARE_BYTES = 50, 100_000_000
+_CHUNK_BYTES = 1 << 20
 
 
-def located(source: Path, folder: str, archives: Sequence[str], where: str) -> Path:
+def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: str) -> Path:
     """Return the folder of a dataset, after unpacking it from an archive if necessary.
 
     The folder is `source`/`folder`, or `source` itself if its path ends in `folder`. If this folder does not exist, it
@@ -49,16 +49,16 @@ def located(source: Path, folder: str, archives: Sequence[str], where: str) -> P
     """
     if not source.is_dir():
         raise DataError(f"there is no folder {source} with the dataset; get it from {where}")
-    found = source / folder
-    if found.is_dir():
-        return found
+    target = source / folder
+    if target.is_dir():
+        return target
     parts = Path(folder).parts
     if source.resolve().parts[-len(parts) :] == parts:
         return source
     for archive in (source / name for name in archives):
         if archive.is_file():
-            _unpack(archive, found, folder)
-            return found
+            _unpack(archive, target, folder)
+            return target
     names = " nor ".join((f"a folder {folder}", *archives))
     raise DataError(f"{source} holds neither {names}; get it from {where}")
 
@@ -74,76 +74,76 @@ def _unpack(archive: Path, target: Path, folder: str) -> None:
         target.parent.mkdir(parents=True, exist_ok=True)
         if not target.is_dir():  # another process may have unpacked the archive in the meantime
             (inner if inner.is_dir() else partial).rename(target)
-    except (*_DAMAGE, OSError) as error:
-        raise DataError(_failure(archive, error)) from error
+    except (*_DAMAGE_ERRORS, OSError) as error:
+        raise DataError(_failure_message(archive, error)) from error
     finally:
         shutil.rmtree(partial, ignore_errors=True)  # after a successful rename, this folder no longer exists
 
 
 def _extract(archive: Path, target: Path) -> None:
-    limit = GROWTH * archive.stat().st_size + ROOM
+    limit = MAX_EXPANSION_FACTOR * archive.stat().st_size + SPARE_BYTES
     if archive.suffix == ".zip":
         _extract_zip(archive, target, limit)
         return
-    with _plain(archive) as content, closing(_Counted(content, limit)) as counted:
+    with _open_decompressed(archive) as content, closing(_LimitedReader(content, limit)) as counted:
         with tarfile.TarFile(fileobj=counted) as tar:
             # Python's own filters are not used, because they accept links, and are missing in the Python of Debian 12.
             tar.extraction_filter = lambda member, _target: member
             # Each file is checked just before it is unpacked, because a compressed archive is read only once.
-            tar.extractall(target, members=_admitted(tar))  # noqa: S202
+            tar.extractall(target, members=_safe_members(tar))  # noqa: S202
             counted.check_end()
-        while counted.read(_CHUNK):  # read the archive to its end, where gzip stores a checksum
+        while counted.read(_CHUNK_BYTES):  # read the archive to its end, where gzip stores a checksum
             continue
 
 
 def _extract_zip(archive: Path, target: Path, limit: int) -> None:
     """Unpack a zip archive; Python's zipfile module verifies the checksum and the stated size of every file."""
     with zipfile.ZipFile(archive) as zipped:
-        if sum(one.file_size for one in zipped.infolist()) > limit:
-            raise _too_much(limit)
-        for one in zipped.infolist():
-            if _leads_out(one.filename.replace("\\", "/")) or one.external_attr >> 28 not in _ZIPPED_KINDS:
-                raise _RefusedError(f"its member {one.filename!r} leads outside it or is not a regular file")
-            zipped.extract(one, target)
+        if sum(member.file_size for member in zipped.infolist()) > limit:
+            raise _too_large_error(limit)
+        for member in zipped.infolist():
+            if _escapes_folder(member.filename.replace("\\", "/")) or member.external_attr >> 28 not in _ZIPPED_KINDS:
+                raise _RefusedError(f"its member {member.filename!r} leads outside it or is not a regular file")
+            zipped.extract(member, target)
 
 
 class _RefusedError(tarfile.TarError):
     """Raised if unpacking an archive could overwrite other files or fill the disk."""
 
 
-def _too_much(limit: int) -> _RefusedError:
+def _too_large_error(limit: int) -> _RefusedError:
     return _RefusedError(f"it unpacks to more than {limit / 1e6:.0f} MB, the limit for an archive of its size")
 
 
-def _admitted(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+def _safe_members(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
     """Yield the members of an archive, after giving them safe permissions and the current user as owner.
 
     Raises _RefusedError for links, and for paths outside the target folder.
     """
     for member in tar:
-        if _leads_out(member.name) or not (member.isreg() or member.isdir()) or member.issparse():
+        if _escapes_folder(member.name) or not (member.isreg() or member.isdir()) or member.issparse():
             raise _RefusedError(f"its member {member.name!r} leads outside it or is not a regular file")
         member.mode = 0o755 if member.isdir() else 0o644
         member.uid, member.gid, member.uname, member.gname = os.getuid(), os.getgid(), "", ""
         yield member
 
 
-def _leads_out(name: str) -> bool:
+def _escapes_folder(name: str) -> bool:
     path = PurePosixPath(name)
     return path.is_absolute() or ".." in path.parts
 
 
-def _plain(archive: Path) -> BinaryIO:
+def _open_decompressed(archive: Path) -> BinaryIO:
     """Open an archive and decompress it while reading; the type of compression is recognised by the first bytes."""
     with archive.open("rb") as file:
         start = file.read(6)
-    for mark, opened in _COMPRESSED.items():
+    for mark, opened in _DECOMPRESSORS.items():
         if start.startswith(mark):
             return opened(archive)
     return archive.open("rb")
 
 
-class _Counted(io.RawIOBase):
+class _LimitedReader(io.RawIOBase):
     """An opened file from which only a limited number of bytes can be read.
 
     The limit also applies to the headers of an archive, because a header may claim to be 10 GB long.
@@ -157,7 +157,7 @@ class _Counted(io.RawIOBase):
     def read(self, size: int = -1) -> bytes:
         content = self._last = self._file.read(min(size, self._limit + 1) if size >= 0 else self._limit + 1)
         if self._file.tell() > self._limit:
-            raise _too_much(self._limit)
+            raise _too_large_error(self._limit)
         return content
 
     def check_end(self) -> None:
@@ -175,7 +175,7 @@ class _Counted(io.RawIOBase):
         return self._file.tell()
 
 
-def _failure(archive: Path, error: Exception) -> str:
+def _failure_message(archive: Path, error: Exception) -> str:
     if isinstance(error, _RefusedError):
         return f"{archive} is refused: {error}; get the original archive from its owner"
     if isinstance(error, OSError) and error.errno is not None:

@@ -17,19 +17,19 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from harness.core.restricted_pickle import ARRAYS, PickleError, RefusedError, read_pickle
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, Numbers, home
-from harness.data.raw_files.images import FORMATS
-from harness.data.raw_files.synthetic import picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, Numbers, dataset_root
+from harness.data.raw_files.images import ALLOWED_FORMATS
+from harness.data.raw_files.synthetic import generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced, hold_out_random
 from harness.specs.datasets import Facts
 
 CIFAR_WHERE = (
     "the CIFAR page of Toronto (https://www.cs.toronto.edu/~kriz/cifar.html) or, as parquet files, Hugging Face"
 )
-SIDE = 32  # height and width of an image in pixels
-PARQUET = {"train": "*train*.parquet", "test": "*test*.parquet"}
+SIDE_PIXELS = 32  # height and width of an image in pixels
+PARQUET_PATTERNS = {"train": "*train*.parquet", "test": "*test*.parquet"}
 
 
 @dataclass(frozen=True)
@@ -46,105 +46,113 @@ class CifarLayout:
     classes: tuple[str, ...]
 
 
-def read_cifar(source: Path, facts: Facts, which: CifarLayout) -> Source:
+def read_cifar(source: Path, facts: Facts, layout: CifarLayout) -> SourceDataset:
 
-    root = home(source, which.parquet)
-    if next(root.glob(PARQUET["train"]), None):
-        folder = Folder(root, facts, CIFAR_WHERE)
-        labels, owners, image = _shards(folder)
+    root = dataset_root(source, layout.parquet)
+    if next(root.glob(PARQUET_PATTERNS["train"]), None):
+        folder = DatasetFolder(root, facts, CIFAR_WHERE)
+        labels, official_splits, image = _read_parquet(folder)
     else:
-        folder = Folder(located(source, which.folder, (which.archive,), CIFAR_WHERE), facts, CIFAR_WHERE)
-        labels, owners, image = _batches(folder, which)
-    names = [f"{split}/{number}" for split, numbers in owners.items() for number in range(len(numbers))]
+        folder = DatasetFolder(
+            find_or_unpack(source, layout.folder, (layout.archive,), CIFAR_WHERE), facts, CIFAR_WHERE
+        )
+        labels, official_splits, image = _read_pickles(folder, layout)
+    names = [f"{split}/{number}" for split, numbers in official_splits.items() for number in range(len(numbers))]
     if facts.split_id.startswith("balanced"):
         per_class = facts.valid_images // facts.classes
-        train, valid = hold_out_balanced(names, labels, owners["train"], per_class, which.name)
+        train, valid = hold_out_balanced(names, labels, official_splits["train"], per_class, layout.name)
     else:
-        train, valid = hold_out_random(names, owners["train"], facts.valid_images, which.name)
-    splits = {"train": train, "valid": valid, "test": owners["test"]}
+        train, valid = hold_out_random(names, official_splits["train"], facts.valid_images, layout.name)
+    splits = {"train": train, "valid": valid, "test": official_splits["test"]}
     folder.check_counts(len(np.unique(labels)), splits)
-    return Source(names, labels, which.classes[: facts.classes], splits, image)
+    return SourceDataset(names, labels, layout.classes[: facts.classes], splits, image)
 
 
-_Found = tuple[Numbers, dict[str, Numbers], Callable[[int], NDArray[np.uint8]]]
+_CifarContent = tuple[Numbers, dict[str, Numbers], Callable[[int], NDArray[np.uint8]]]
 
 
-def _shards(folder: Folder) -> _Found:
+def _read_parquet(folder: DatasetFolder) -> _CifarContent:
     """Read parquet files: return the labels, the official splits, and a function that reads an image."""
-    from harness.data.raw_files.parquet import Shards  # noqa: PLC0415 - pyarrow is slow to import
+    from harness.data.raw_files.parquet import ParquetDataset  # noqa: PLC0415 - pyarrow is slow to import
 
-    shards = Shards(folder, PARQUET)
+    shards = ParquetDataset(folder, PARQUET_PATTERNS)
 
     def image(number: int) -> NDArray[np.uint8]:
         try:
-            picture = Image.open(io.BytesIO(shards.bytes(number)), formats=FORMATS)
-            if picture.size != (SIDE, SIDE):  # the size is checked before the image is decoded
+            picture = Image.open(io.BytesIO(shards.read_image(number)), formats=ALLOWED_FORMATS)
+            if picture.size != (SIDE_PIXELS, SIDE_PIXELS):  # the size is checked before the image is decoded
                 size = picture.size[::-1]
-                raise folder.wrong(f"{shards.place(number)}: the image has {size} pixels, not {SIDE} x {SIDE}")
+                raise folder.error(
+                    f"{shards.describe_row(number)}: the image has {size} pixels, not {SIDE_PIXELS} x {SIDE_PIXELS}"
+                )
             return np.asarray(picture.convert("RGB"))
         except (OSError, Image.DecompressionBombError) as error:
-            raise folder.wrong(f"{shards.place(number)}: the image cannot be decoded ({error})") from error
+            raise folder.error(f"{shards.describe_row(number)}: the image cannot be decoded ({error})") from error
 
     return shards.labels, shards.splits, image
 
 
-def _batches(folder: Folder, which: CifarLayout) -> _Found:
+def _read_pickles(folder: DatasetFolder, layout: CifarLayout) -> _CifarContent:
     """Read pickles: return the labels, the official splits, and a function that reads an image.
 
     In a pickle, each image is a row that contains first all red values, then all green values, and then all blue
     values.
     """
-    file, key = which.meta
-    named = _unpickled(folder, file, key)[key]
-    if not isinstance(named, list) or tuple(named) != which.classes[: folder.facts.classes]:
-        raise folder.wrong(f"{folder.root / file} does not name the classes of {which.name}, but {str(named)[:100]}")
-    parts = {split: [_batch(folder, file, which.labels) for file in files] for split, files in which.files.items()}
+    file, key = layout.meta
+    named = _unpickle(folder, file, key)[key]
+    if not isinstance(named, list) or tuple(named) != layout.classes[: folder.facts.classes]:
+        raise folder.error(f"{folder.root / file} does not name the classes of {layout.name}, but {str(named)[:100]}")
+    parts = {
+        split: [_read_batch(folder, file, layout.labels) for file in files] for split, files in layout.files.items()
+    }
     labels, pixels = (np.concatenate(each) for each in zip(*parts["train"], *parts["test"], strict=True))
-    trained = sum(len(batch[0]) for batch in parts["train"])
-    owners = {"train": np.arange(trained), "test": np.arange(trained, len(labels))}
-    images = pixels.reshape(-1, 3, SIDE, SIDE).transpose(0, 2, 3, 1)
-    return labels, owners, lambda number: np.ascontiguousarray(images[number])
+    train_count = sum(len(batch[0]) for batch in parts["train"])
+    official_splits = {"train": np.arange(train_count), "test": np.arange(train_count, len(labels))}
+    images = pixels.reshape(-1, 3, SIDE_PIXELS, SIDE_PIXELS).transpose(0, 2, 3, 1)
+    return labels, official_splits, lambda number: np.ascontiguousarray(images[number])
 
 
-def _batch(folder: Folder, file: str, key: str) -> tuple[Numbers, NDArray[np.uint8]]:
-    content = _unpickled(folder, file, "data", key)
+def _read_batch(folder: DatasetFolder, file: str, key: str) -> tuple[Numbers, NDArray[np.uint8]]:
+    content = _unpickle(folder, file, "data", key)
     try:
-        labels, data = folder.class_numbers(file, content[key]), content["data"].numpy("[uif][1248]")
+        labels, data = folder.to_class_numbers(file, content[key]), content["data"].numpy("[uif][1248]")
     except (ValueError, TypeError, AttributeError) as error:
-        raise folder.wrong(f"{folder.root / file}: {key} or data has the wrong type ({error})") from error
-    if data.dtype != np.uint8 or data.shape != (len(labels), 3 * SIDE * SIDE):
-        raise folder.wrong(f"{folder.root / file} holds {data.dtype} {data.shape} for {len(labels)} labels")
+        raise folder.error(f"{folder.root / file}: {key} or data has the wrong type ({error})") from error
+    if data.dtype != np.uint8 or data.shape != (len(labels), 3 * SIDE_PIXELS * SIDE_PIXELS):
+        raise folder.error(f"{folder.root / file} holds {data.dtype} {data.shape} for {len(labels)} labels")
     return labels, data
 
 
-def _unpickled(folder: Folder, file: str, *keys: str) -> dict[str, Any]:
+def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     path = folder.root / file
     try:
         content = read_pickle(path, ARRAYS)
     except FileNotFoundError as error:
-        raise folder.wrong(f"{path} is missing") from error
+        raise folder.error(f"{path} is missing") from error
     except RefusedError as error:
-        raise folder.wrong(f"{path} cannot be read (it {error}, which no array needs)") from error
+        raise folder.error(f"{path} cannot be read (it {error}, which no array needs)") from error
     except (PickleError, OSError) as error:
-        raise folder.wrong(f"{path} cannot be read (it {error})") from error
+        raise folder.error(f"{path} cannot be read (it {error})") from error
     if not isinstance(content, dict) or not content.keys() >= set(keys):
-        raise folder.wrong(f"{path} does not hold {' and '.join(keys)}")
+        raise folder.error(f"{path} does not hold {' and '.join(keys)}")
     return content
 
 
-def write_cifar_stand_in(target: Path, facts: Facts, which: CifarLayout) -> None:
+def write_cifar_stand_in(target: Path, facts: Facts, layout: CifarLayout) -> None:
     images: dict[str, list[tuple[NDArray[np.uint8], int]]] = {"train": [], "test": []}
-    for label, number, split in sorted(samples(facts), key=lambda sample: sample[1]):
-        small = np.asarray(Image.fromarray(picture(label, number)).resize((SIDE, SIDE), Image.Resampling.BOX))
+    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
+        small = np.asarray(
+            Image.fromarray(generate_picture(label, number)).resize((SIDE_PIXELS, SIDE_PIXELS), Image.Resampling.BOX)
+        )
         images["test" if split == "test" else "train"].append((small.transpose(2, 0, 1).reshape(-1), label))
-    for split, files in which.files.items():
+    for split, files in layout.files.items():
         for number, file in enumerate(files):
             held = images[split][number :: len(files)]
             batch = {
                 "batch_label": f"{split} batch {number + 1} of {len(files)}",
                 "data": np.stack([pixels for pixels, _ in held]),
-                which.labels: [label for _, label in held],
+                layout.labels: [label for _, label in held],
             }
-            put(target / which.folder / file, pickle.dumps(batch, protocol=4))
-    meta, key = which.meta
-    put(target / which.folder / meta, pickle.dumps({key: list(which.classes[: facts.classes])}, protocol=4))
+            write_file(target / layout.folder / file, pickle.dumps(batch, protocol=4))
+    meta, key = layout.meta
+    write_file(target / layout.folder / meta, pickle.dumps({key: list(layout.classes[: facts.classes])}, protocol=4))

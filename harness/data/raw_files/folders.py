@@ -15,14 +15,14 @@ from numpy.typing import NDArray
 
 from harness.core.errors import DataError
 from harness.data.raw_files.matlab import read_matlab
-from harness.data.storage.source import SPLITS, Source
+from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import Facts
 
 Numbers = NDArray[np.int64]
-FEW = 5  # the largest number of names that an error message lists
+MAX_NAMES_SHOWN = 5  # the largest number of names that an error message lists
 
 
-class Listing(NamedTuple):
+class ImageListing(NamedTuple):
     """The paths and classes of all images, and for each split, the positions of its images in these lists."""
 
     names: list[str]
@@ -30,20 +30,20 @@ class Listing(NamedTuple):
     splits: dict[str, Numbers]
 
 
-def joined(parts: Mapping[str, Sequence[tuple[str, int]]]) -> Listing:
+def concatenate_splits(parts: Mapping[str, Sequence[tuple[str, int]]]) -> ImageListing:
     """Combine the official splits, given as pairs of image name and class, and number all images consecutively."""
     rows = [row for part in parts.values() for row in part]
     ends = np.cumsum([len(part) for part in parts.values()])
     splits = {split: np.arange(end - len(part), end) for (split, part), end in zip(parts.items(), ends, strict=True)}
-    return Listing([name for name, _ in rows], np.array([label for _, label in rows], dtype=np.int64), splits)
+    return ImageListing([name for name, _ in rows], np.array([label for _, label in rows], dtype=np.int64), splits)
 
 
-def home(source: Path, folder: str) -> Path:
+def dataset_root(source: Path, folder: str) -> Path:
     """Return `source`/`folder` if it exists, and otherwise `source`, because the files may be in either of them."""
     return source / folder if (source / folder).is_dir() else source
 
 
-def read_bytes(root: Path, names: Sequence[str], number: int) -> bytes:
+def read_image_file(root: Path, names: Sequence[str], number: int) -> bytes:
     """Return the bytes of the file that contains an image."""
     try:
         return (root / names[number]).read_bytes()
@@ -52,41 +52,45 @@ def read_bytes(root: Path, names: Sequence[str], number: int) -> bytes:
 
 
 @dataclass(frozen=True)
-class Folder:
+class DatasetFolder:
     """The folder of an unpacked dataset. If a file is not as expected, DataError names the file and says what to do."""
 
     root: Path
     facts: Facts
     where: str  # a text that says where to get the dataset
 
-    def wrong(self, what: str) -> DataError:
+    def error(self, what: str) -> DataError:
         """Return an error that says what is wrong, and where to get the dataset again."""
         return DataError(f"{what}; get the dataset again from {self.where}")
 
-    def lines(self, file: str) -> list[tuple[int, str]]:
+    def read_lines(self, file: str) -> list[tuple[int, str]]:
         """Return the non-empty lines of a text file with their line numbers, which start at 1."""
         path = self.root / file
         try:
             text = path.read_text(encoding="utf-8")
         except FileNotFoundError as error:
-            raise self.wrong(f"{path} is missing") from error
+            raise self.error(f"{path} is missing") from error
         except (OSError, UnicodeDecodeError) as error:
-            raise self.wrong(f"{path} cannot be read ({error})") from error
-        return [(place, line.strip()) for place, line in enumerate(text.splitlines(), start=1) if line.strip()]
+            raise self.error(f"{path} cannot be read ({error})") from error
+        return [
+            (line_number, line.strip()) for line_number, line in enumerate(text.splitlines(), start=1) if line.strip()
+        ]
 
-    def class_list(self, file: str) -> tuple[str, ...]:
+    def read_class_list(self, file: str) -> tuple[str, ...]:
         """Return the names of the classes in a file that lists one per line, after checking how many there are."""
-        return self._counted([line for _, line in self.lines(file)], f"{self.root / file} lists", "classes")
+        return self._require_class_count(
+            [line for _, line in self.read_lines(file)], f"{self.root / file} lists", "classes"
+        )
 
-    def class_folders(self, folder: str = "") -> tuple[str, ...]:
+    def list_class_folders(self, folder: str = "") -> tuple[str, ...]:
         """Return the sorted names of the folders in `folder`, one for each class, after checking how many there are."""
         path = self.root / folder
         if not path.is_dir():
-            raise self.wrong(f"the folder {path} is missing")
-        found = sorted(each.name for each in os.scandir(path) if each.is_dir() and not each.name.startswith("."))
-        return self._counted(found, f"{path} has", "class folders")
+            raise self.error(f"the folder {path} is missing")
+        names = sorted(each.name for each in os.scandir(path) if each.is_dir() and not each.name.startswith("."))
+        return self._require_class_count(names, f"{path} has", "class folders")
 
-    def listed(
+    def read_labelled_images(
         self, file: str, classes: Sequence[str], parse: Callable[[str], tuple[str, str]], header: int = 0
     ) -> list[tuple[str, int]]:
         """Return the images in a file that lists one per line, as pairs of image name and class number.
@@ -96,91 +100,97 @@ class Folder:
         """
         numbers = {name: number for number, name in enumerate(classes)}
         rows = []
-        for place, line in self.lines(file)[header:]:
+        for line_number, line in self.read_lines(file)[header:]:
             try:
                 name, label = parse(line)
             except ValueError as error:
-                raise self.wrong(f"{self.root / file}, line {place}: {line!r} is not an image and its class") from error
+                raise self.error(
+                    f"{self.root / file}, line {line_number}: {line!r} is not an image and its class"
+                ) from error
             if label not in numbers:
-                raise self.wrong(f"{self.root / file}, line {place}: {label!r} is none of the {len(numbers)} classes")
+                raise self.error(
+                    f"{self.root / file}, line {line_number}: {label!r} is none of the {len(numbers)} classes"
+                )
             rows.append((name, numbers[label]))
         return rows
 
-    def class_numbers(self, file: str, labels: Iterable[int], first: int = 0) -> Numbers:
+    def to_class_numbers(self, file: str, labels: Iterable[int], first: int = 0) -> Numbers:
         """Convert a file's class labels, the lowest of which is `first`, to numbers from 0.
 
         Raise an error for invalid labels.
         """
         numbers = np.fromiter(labels, dtype=np.int64) - first
-        strange = np.flatnonzero((numbers < 0) | (numbers >= self.facts.classes))
-        if strange.size:
-            label = numbers[strange[0]] + first
+        invalid = np.flatnonzero((numbers < 0) | (numbers >= self.facts.classes))
+        if invalid.size:
+            label = numbers[invalid[0]] + first
             last = self.facts.classes - 1 + first
-            raise self.wrong(f"{self.root / file}, row {strange[0]}: label {label} is not between {first} and {last}")
+            raise self.error(f"{self.root / file}, row {invalid[0]}: label {label} is not between {first} and {last}")
         return numbers
 
-    def matlab(self, file: str, variable: str) -> NDArray[Any]:
+    def read_matlab_variable(self, file: str, variable: str) -> NDArray[Any]:
         """Return a variable of a MATLAB file as an array that has at least one axis."""
         path = self.root / file
         if not path.is_file():
-            raise self.wrong(f"{path} is missing")
+            raise self.error(f"{path} is missing")
         try:
             return np.atleast_1d(read_matlab(path, variable))
         except KeyError as error:
-            raise self.wrong(f"{path} has no variable {variable}") from error
+            raise self.error(f"{path} has no variable {variable}") from error
         except MemoryError as error:
             raise MemoryError(str(path)) from error
         except Exception as error:  # a damaged file can raise any exception
-            raise self.wrong(f"{path} cannot be read ({type(error).__name__}: {error})") from error
+            raise self.error(f"{path} cannot be read ({type(error).__name__}: {error})") from error
 
-    def source(self, listing: Listing, classes: tuple[str, ...], splits: Mapping[str, Numbers]) -> Source:
+    def to_source_dataset(
+        self, listing: ImageListing, classes: tuple[str, ...], splits: Mapping[str, Numbers]
+    ) -> SourceDataset:
         """Return the dataset with these splits, after checking that all images exist and all splits are complete."""
         names, labels, _ = listing
         self._check_names(names)
-        self._counted(classes, f"{self.root} has", "classes")
+        self._require_class_count(classes, f"{self.root} has", "classes")
         self.check_splits(splits)
-        return Source(names, labels, classes, splits, partial(read_bytes, self.root, names))
+        return SourceDataset(names, labels, classes, splits, partial(read_image_file, self.root, names))
 
     def check_counts(self, classes: int, splits: Mapping[str, Numbers]) -> None:
         """Raise DataError if the number of classes or the size of a split is wrong.
 
-        Datasets with a file for each image do not need this method, because `source` makes the same checks.
+        Datasets with a file for each image do not need this method, because `to_source_dataset` makes the same checks.
         """
         if classes != self.facts.classes:
-            raise self.wrong(f"{self.root} has {classes} classes, not {self.facts.classes}")
+            raise self.error(f"{self.root} has {classes} classes, not {self.facts.classes}")
         self.check_splits(splits)
 
     def check_splits(self, splits: Mapping[str, Numbers]) -> None:
         """Raise DataError if a split has the wrong number of images."""
         for split in SPLITS:
-            found, wanted = len(splits[split]), self.facts.images(split)
-            if found != wanted:
-                raise self.wrong(f"the {split} split in {self.root} has {found} images, not {wanted}")
+            actual, wanted = len(splits[split]), self.facts.images(split)
+            if actual != wanted:
+                raise self.error(f"the {split} split in {self.root} has {actual} images, not {wanted}")
 
     def _check_names(self, names: Sequence[str]) -> None:
         out = [name for name in names if name.startswith("/") or ".." in name.split("/")]
         if out:
-            raise self.wrong(f"{len(out)} image paths lead out of {self.root}: {_few(out)}")
+            raise self.error(f"{len(out)} image paths lead out of {self.root}: {_first_names(out)}")
         folders: dict[str, list[str]] = defaultdict(list)
         for name in names:
             folders[name.rpartition("/")[0]].append(name)
         absent = []
         # list the files of each folder once, because looking up a million files one by one is slow
-        for folder, held in folders.items():
+        for folder, folder_images in folders.items():
             path = self.root / folder
             there = set(os.listdir(path)) if path.is_dir() else set()
-            absent += [name for name in held if name.rpartition("/")[2] not in there]
+            absent += [name for name in folder_images if name.rpartition("/")[2] not in there]
         if absent:
-            raise self.wrong(f"{len(absent)} of {len(names)} images are missing in {self.root}: {_few(absent)}")
+            raise self.error(f"{len(absent)} of {len(names)} images are missing in {self.root}: {_first_names(absent)}")
         twice = [name for name, times in Counter(names).items() if times > 1]
         if twice:
-            raise self.wrong(f"{len(twice)} images in {self.root} are listed more than once: {_few(twice)}")
+            raise self.error(f"{len(twice)} images in {self.root} are listed more than once: {_first_names(twice)}")
 
-    def _counted(self, found: Sequence[str], start: str, what: str) -> tuple[str, ...]:
-        if len(found) != self.facts.classes:
-            raise self.wrong(f"{start} {len(found)} {what}, not {self.facts.classes}: {_few(found)}")
-        return tuple(found)
+    def _require_class_count(self, classes: Sequence[str], start: str, what: str) -> tuple[str, ...]:
+        if len(classes) != self.facts.classes:
+            raise self.error(f"{start} {len(classes)} {what}, not {self.facts.classes}: {_first_names(classes)}")
+        return tuple(classes)
 
 
-def _few(names: Sequence[str]) -> str:
-    return ", ".join(names[:FEW]) + (", ..." if len(names) > FEW else "")
+def _first_names(names: Sequence[str]) -> str:
+    return ", ".join(names[:MAX_NAMES_SHOWN]) + (", ..." if len(names) > MAX_NAMES_SHOWN else "")

@@ -6,10 +6,10 @@ from math import prod
 from typing import Any
 
 # the largest allowed number of bytes of an image with its depths, about 30 times as many as real images have
-FRAME_BYTES = 64_000_000
+MAX_FRAME_BYTES = 64_000_000
 
 
-def array_of(file: Any, field: str) -> Any:
+def open_array(file: Any, field: str) -> Any:
     """Return the array with this name in an open HDF5 file.
 
     Raises KeyError if the array does not exist. Raises ValueError if the array is a link, or refers to data in another
@@ -22,14 +22,14 @@ def array_of(file: Any, field: str) -> Any:
         raise KeyError(f"it has no {field}")
     if not isinstance(link, h5py.HardLink):
         raise ValueError(f"{field} is a link")
-    found = file[field]
-    if not isinstance(found, h5py.Dataset) or found.external or found.is_virtual:
+    array = file[field]
+    if not isinstance(array, h5py.Dataset) or array.external or array.is_virtual:
         raise ValueError(f"{field} is not an array stored in the file")
-    return found
+    return array
 
 
-def check_size(array: Any, count: int = 1) -> None:
+def check_array_size(array: Any, count: int = 1) -> None:
     """Raise ValueError if an array is too large for `count` images: a tiny file can claim to contain a huge array."""
     claimed = max(array.nbytes, prod(array.chunks or ()) * array.dtype.itemsize)  # a chunk can be larger than the array
-    if claimed > count * FRAME_BYTES:
+    if claimed > count * MAX_FRAME_BYTES:
         raise ValueError(f"an array claims {claimed / 1e6:.0f} MB, more than the limit for its images")

@@ -19,18 +19,18 @@ from PIL import UnidentifiedImageError
 from harness.core.errors import DataError, first_line
 from harness.data.storage import source
 
-QUALITY = 95
+JPEG_QUALITY = 95
 # A file may have any of these formats, whatever its name is.
 # No other formats are allowed, because PIL would run Ghostscript to read PostScript.
-FORMATS = ("JPEG", "PNG", "GIF", "BMP", "TIFF", "WEBP", "PPM")
-JPEGS = ("JPEG", "MPO")  # some cameras write MPO files, which are a JPEG file followed by further JPEG files
-DAMAGED = "JPEG with damaged data"
-RESIZED = "longer side above {} pixels"
-LIMITED = "longest-side-"  # `store: longest-side-N` limits the longer side of images to N pixels
+ALLOWED_FORMATS = ("JPEG", "PNG", "GIF", "BMP", "TIFF", "WEBP", "PPM")
+JPEG_FORMATS = ("JPEG", "MPO")  # some cameras write MPO files, which are a JPEG file followed by further JPEG files
+REASON_DAMAGED = "JPEG with damaged data"
+REASON_RESIZED = "longer side above {} pixels"
+LONGEST_SIDE_PREFIX = "longest-side-"  # `store: longest-side-N` limits the longer side of images to N pixels
 
 
 @dataclass(frozen=True)
-class Encoded:
+class EncodedImage:
     """An image as it is stored.
 
     `converted` describes the original format, and is empty if the file was kept unchanged.
@@ -43,38 +43,38 @@ class Encoded:
     converted: str = ""
 
 
-def encode(image: source.Image, store: str) -> Encoded:
+def encode_image(image: source.SourceImage, store: str) -> EncodedImage:
     """Return an image in the form in which it is stored; raise DataError if the image cannot be decoded completely."""
     if isinstance(image, bytes) and not image:
         raise DataError("the file is empty")
     if store == "raw":
-        pixels = image if isinstance(image, np.ndarray) else np.asarray(_rgb(_decoded(_opened(image))))
-        return Encoded(_checked(pixels).tobytes(), *pixels.shape[:2])
-    longest = int(store.removeprefix(LIMITED)) if store.startswith(LIMITED) else None
+        pixels = image if isinstance(image, np.ndarray) else np.asarray(_to_rgb(_load_pixels(_open_image(image))))
+        return EncodedImage(_require_rgb_pixels(pixels).tobytes(), *pixels.shape[:2])
+    longest = int(store.removeprefix(LONGEST_SIDE_PREFIX)) if store.startswith(LONGEST_SIDE_PREFIX) else None
     if isinstance(image, np.ndarray):
-        return _encoded(Pictures.fromarray(_checked(image)), "pixels", longest)
-    picture = _opened(image)
-    kind = _unreadable(picture, image)
+        return _encode_jpeg(Pictures.fromarray(_require_rgb_pixels(image)), "pixels", longest)
+    picture = _open_image(image)
+    kind = _reason_to_convert(picture, image)
     if kind or (longest and max(picture.size) > longest):
-        return _encoded(_decoded(picture), kind, longest)
-    return Encoded(image, picture.height, picture.width, grey=picture.mode == "L")
+        return _encode_jpeg(_load_pixels(picture), kind, longest)
+    return EncodedImage(image, picture.height, picture.width, grey=picture.mode == "L")
 
 
-def fault(data: bytes, height: int, width: int) -> str | None:
+def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
     """Check that a stored JPEG file is intact and has this height and width; return the problem, or None."""
     try:
-        picture = _opened(data)
+        picture = _open_image(data)
         if (picture.height, picture.width) != (height, width):
             return f"it has {picture.height} x {picture.width} pixels, not {height} x {width}"
-        kind = _unreadable(picture, data)
+        kind = _reason_to_convert(picture, data)
     except DataError as error:
         return str(error)
     return f"it is a {kind}" if kind else None
 
 
-def _opened(data: bytes) -> Pictures.Image:
+def _open_image(data: bytes) -> Pictures.Image:
     try:
-        return Pictures.open(io.BytesIO(data), formats=FORMATS)
+        return Pictures.open(io.BytesIO(data), formats=ALLOWED_FORMATS)
     except MemoryError:  # running out of memory does not mean that this image is broken
         raise
     except UnidentifiedImageError as error:  # its message has only the address of a Python object
@@ -83,7 +83,7 @@ def _opened(data: bytes) -> Pictures.Image:
         raise DataError(f"it is not an image that can be decoded ({first_line(error)})") from error
 
 
-def _decoded(picture: Pictures.Image) -> Pictures.Image:
+def _load_pixels(picture: Pictures.Image) -> Pictures.Image:
     try:
         picture.load()
     except MemoryError:  # running out of memory does not mean that this image is broken
@@ -93,41 +93,41 @@ def _decoded(picture: Pictures.Image) -> Pictures.Image:
     return picture
 
 
-def _unreadable(picture: Pictures.Image, data: bytes) -> str:
+def _reason_to_convert(picture: Pictures.Image, data: bytes) -> str:
     """Say why training cannot read an image in its original format; return an empty string if it can."""
-    if picture.format not in JPEGS or picture.mode not in ("RGB", "L"):
-        return f"{'JPEG' if picture.format in JPEGS else picture.format} {picture.mode}"
+    if picture.format not in JPEG_FORMATS or picture.mode not in ("RGB", "L"):
+        return f"{'JPEG' if picture.format in JPEG_FORMATS else picture.format} {picture.mode}"
     try:
         from harness.data.native import turbojpeg  # noqa: PLC0415 - compiles code, and is missing on some machines
 
-        turbojpeg.read(data)
+        turbojpeg.decode_rgb(data)
     except ImportError:  # without turbojpeg, training accepts the same damaged files as PIL
-        _decoded(picture)
+        _load_pixels(picture)
     except DataError:
-        return DAMAGED
+        return REASON_DAMAGED
     return ""
 
 
-def _encoded(picture: Pictures.Image, kind: str, longest: int | None) -> Encoded:
+def _encode_jpeg(picture: Pictures.Image, kind: str, longest: int | None) -> EncodedImage:
     """Encode a picture as JPEG; if its longer side exceeds `longest` pixels, reduce its size first."""
-    picture = picture if picture.mode == "L" else _rgb(picture)
+    picture = picture if picture.mode == "L" else _to_rgb(picture)
     if longest and max(picture.size) > longest:
         width, height = (max(1, round(side * longest / max(picture.size))) for side in picture.size)
         picture = picture.resize((width, height), Pictures.Resampling.BICUBIC)
-        kind = kind or RESIZED.format(longest)
+        kind = kind or REASON_RESIZED.format(longest)
     out = io.BytesIO()
-    picture.save(out, format="JPEG", quality=QUALITY, subsampling=0)
-    return Encoded(out.getvalue(), picture.height, picture.width, picture.mode == "L", kind)
+    picture.save(out, format="JPEG", quality=JPEG_QUALITY, subsampling=0)
+    return EncodedImage(out.getvalue(), picture.height, picture.width, picture.mode == "L", kind)
 
 
-def _rgb(picture: Pictures.Image) -> Pictures.Image:
+def _to_rgb(picture: Pictures.Image) -> Pictures.Image:
     # in pictures with 16 bits per value, PIL would clip values above 255 instead of scaling them
     if picture.mode.startswith("I"):
         return Pictures.fromarray((np.asarray(picture).clip(0, 65_535) // 257).astype(np.uint8)).convert("RGB")
     return picture.convert("RGB")
 
 
-def _checked(pixels: NDArray[np.uint8]) -> NDArray[np.uint8]:
+def _require_rgb_pixels(pixels: NDArray[np.uint8]) -> NDArray[np.uint8]:
     if pixels.dtype != np.uint8 or pixels.ndim != 3 or pixels.shape[-1] != 3 or not pixels.size:
         raise DataError(f"its pixels are {pixels.dtype} {pixels.shape}, not uint8 (height, width, 3)")
     return np.ascontiguousarray(pixels)

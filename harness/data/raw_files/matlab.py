@@ -10,10 +10,16 @@ from typing import Any
 
 # In version 5 of the format, a file is a header and a list of elements; each has a type, a size and its content.
 HEADER_BYTES = 128
-ARRAY, COMPRESSED = 14, 15  # the types of elements that contain further elements
-NUMBERS = (1, 2, 3, 4, 5, 6, 7, 9, 12, 13, 16, 17, 18)  # the types of elements with numbers or characters
-NESTING = (1, 2, 3, 16, 17)  # the classes of arrays that contain arrays: cells, structures, objects and functions
-SPARSE, COMPLEX = 5, 0x800  # the class of sparse arrays, and the flag of arrays with an imaginary part
+ARRAY_TYPE, COMPRESSED_TYPE = 14, 15  # the types of elements that contain further elements
+NUMERIC_TYPES = (1, 2, 3, 4, 5, 6, 7, 9, 12, 13, 16, 17, 18)  # the types of elements with numbers or characters
+CONTAINER_CLASSES = (
+    1,
+    2,
+    3,
+    16,
+    17,
+)  # the classes of arrays that contain arrays: cells, structures, objects and functions
+SPARSE_CLASS, COMPLEX_FLAG = 5, 0x800  # the class of sparse arrays, and the flag of arrays with an imaginary part
 
 
 def read_matlab(path: Path, variable: str) -> Any:
@@ -24,13 +30,13 @@ def read_matlab(path: Path, variable: str) -> Any:
         content = memoryview(path.read_bytes())
         order = "<" if content[HEADER_BYTES - 2 : HEADER_BYTES] == b"IM" else ">"
         for kind, element in _elements(content[HEADER_BYTES:], order):
-            unpacked = _elements(_unpacked(element), order) if kind == COMPRESSED else [(kind, element)]
+            unpacked = _elements(_decompress(element), order) if kind == COMPRESSED_TYPE else [(kind, element)]
             for _, array in unpacked:
                 _check_array(array, order)
     return loadmat(path, squeeze_me=True, variable_names=[variable])[variable]
 
 
-def _unpacked(element: memoryview) -> memoryview:
+def _decompress(element: memoryview) -> memoryview:
     return memoryview(zlib.decompressobj().decompress(element))  # MATLAB does not always end the stream
 
 
@@ -45,7 +51,7 @@ def _elements(content: memoryview, order: str) -> Iterator[tuple[int, memoryview
             raise ValueError("it is cut off")
         else:
             yield kind, content[8 : 8 + size]
-        content = content[8 + size + (0 if kind == COMPRESSED else -size % 8) :]
+        content = content[8 + size + (0 if kind == COMPRESSED_TYPE else -size % 8) :]
 
 
 def _check_array(array: memoryview, order: str) -> None:
@@ -54,11 +60,11 @@ def _check_array(array: memoryview, order: str) -> None:
         return
     (described,) = struct.unpack_from(f"{order}I", array, 8)
     parts = list(_elements(array[16:], order))  # the dimensions, the name, and the values
-    if described & 0xFF in NESTING:
+    if described & 0xFF in CONTAINER_CLASSES:
         for kind, part in parts:
-            if kind == ARRAY:
+            if kind == ARRAY_TYPE:
                 _check_array(part, order)
         return
-    required = (5 if described & 0xFF == SPARSE else 3) + bool(described & COMPLEX)
-    if len(parts) != required or any(kind not in NUMBERS for kind, _ in parts) or len(parts[0][1]) < 4:
+    required = (5 if described & 0xFF == SPARSE_CLASS else 3) + bool(described & COMPLEX_FLAG)
+    if len(parts) != required or any(kind not in NUMERIC_TYPES for kind, _ in parts) or len(parts[0][1]) < 4:
         raise ValueError("an array is damaged")

@@ -16,15 +16,15 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from harness.core.errors import DataError, first_line
-from harness.data.raw_files.folders import Folder
+from harness.data.raw_files.folders import DatasetFolder
 from harness.data.storage.source import SPLITS
 
 # names that the columns of images and of labels may have
-IMAGES, LABELS = ("image", "img"), ("label", "labels", "fine_label")
-KEPT = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
+IMAGE_COLUMNS, LABEL_COLUMNS = ("image", "img"), ("label", "labels", "fine_label")
+CACHED_ROW_GROUPS = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
 
 
-class Rows:
+class ParquetImages:
     """The rows of several parquet files, numbered consecutively.
 
     Each row has an image's original path, label and bytes.
@@ -37,45 +37,50 @@ class Rows:
     contain these names.
     """
 
-    def __init__(self, files: Iterable[Path], most: int, wrong: Callable[[str], DataError]) -> None:
+    def __init__(self, files: Iterable[Path], max_rows: int, make_error: Callable[[str], DataError]) -> None:
         """Read the paths and labels of all rows.
 
-        A file must not have more than `most` rows. `wrong` turns the description of a problem into an error.
+        A file must not have more than `max_rows` rows. `make_error` turns the description of a problem into an error.
         """
-        self._most, self._wrong = most, wrong
+        self._max_rows, self._make_error = max_rows, make_error
         self._groups: list[tuple[pq.FileMetaData, Path, int]] = []
         self._starts = [0]  # the number of the first row of each row group, and at the end the total number of rows
-        self._held: OrderedDict[int, Future[pa.ChunkedArray]] = OrderedDict()
+        self._cache: OrderedDict[int, Future[pa.ChunkedArray]] = OrderedDict()
         self._lock = threading.Lock()
         self.paths: list[str] = []
         self.class_names: list[str] = []
-        self.columns = [self._index(file) for file in files]
+        self.columns = [self._index_file(file) for file in files]
 
-    def bytes(self, row: int) -> bytes:
+    def read_image(self, row: int) -> bytes:
         """Return the bytes of the image file in a row."""
         group = int(np.searchsorted(self._starts, row, side="right")) - 1
-        content = self._group(group)[row - self._starts[group]].as_py()
+        content = self._cached_group(group)[row - self._starts[group]].as_py()
         content = content["bytes"] if isinstance(content, dict) else content
         if content is None:
-            raise self._wrong(f"{self.place(row)}: there is no image data")
+            raise self._make_error(f"{self.describe_row(row)}: there is no image data")
         return bytes(content)
 
-    def place(self, row: int) -> str:
+    def describe_row(self, row: int) -> str:
         """Return a text that names the file and row, for an error message."""
         group = int(np.searchsorted(self._starts, row, side="right")) - 1
         file = self._groups[group][1]
         first = next(number for number, each in enumerate(self._groups) if each[1] == file)
         return f"{file}, row {row - self._starts[first]}"
 
-    def _index(self, file: Path) -> pa.ChunkedArray:
+    def _index_file(self, file: Path) -> pa.ChunkedArray:
         """Record the row groups and image paths of a file, and return its labels."""
-        with self._reading(file):
+        with self._translate_errors(file):
             opened = pq.ParquetFile(file)
-            content, label = _content(opened.schema_arrow), _column(opened.schema_arrow.names, LABELS)
+            content, label = (
+                _image_bytes_column(opened.schema_arrow),
+                _find_column(opened.schema_arrow.names, LABEL_COLUMNS),
+            )
             if content is None or label is None:
-                raise self._wrong(f"{file} has the columns {opened.schema_arrow.names}, but no image and label")
-            if opened.metadata.num_rows > self._most:  # a file of a few bytes can claim to have billions of rows
-                raise self._wrong(f"{file} has {opened.metadata.num_rows} rows, but the dataset only {self._most}")
+                raise self._make_error(f"{file} has the columns {opened.schema_arrow.names}, but no image and label")
+            if opened.metadata.num_rows > self._max_rows:  # a file of a few bytes can claim to have billions of rows
+                raise self._make_error(
+                    f"{file} has {opened.metadata.num_rows} rows, but the dataset only {self._max_rows}"
+                )
             image = content.removesuffix(".bytes")
             table = opened.read(columns=[f"{image}.path", label])
             table.validate(full=True)  # finds text that is not valid UTF-8
@@ -89,66 +94,66 @@ class Rows:
         self.class_names = self.class_names or _class_names(opened.schema_arrow, label)
         return table[label]
 
-    def _group(self, number: int) -> pa.ChunkedArray:
+    def _cached_group(self, number: int) -> pa.ChunkedArray:
         """Return the images of a row group.
 
         The first thread that needs a row group reads it; all other threads wait for the result.
         """
         with self._lock:
-            held = self._held.pop(number, None)
-            first = held is None
-            held = self._held[number] = held or Future()
-            while len(self._held) > KEPT:
-                self._held.popitem(last=False)
+            future = self._cache.pop(number, None)
+            first = future is None
+            future = self._cache[number] = future or Future()
+            while len(self._cache) > CACHED_ROW_GROUPS:
+                self._cache.popitem(last=False)
         if first:
             try:
-                held.set_result(self._read(number))
+                future.set_result(self._read_group(number))
             except Exception as error:  # every thread that waits for the row group gets the error
-                held.set_exception(error)
-        return held.result()
+                future.set_exception(error)
+        return future.result()
 
-    def _read(self, number: int) -> pa.ChunkedArray:
+    def _read_group(self, number: int) -> pa.ChunkedArray:
         metadata, file, group = self._groups[number]
-        with self._reading(file):
+        with self._translate_errors(file):
             opened = pq.ParquetFile(file, metadata=metadata)
-            content = _content(opened.schema_arrow)
+            content = _image_bytes_column(opened.schema_arrow)
             images = opened.read_row_group(group, columns=[content], use_threads=False).column(0)
         self._check_count(file, len(images), metadata.row_group(group).num_rows)
         return images
 
-    def _check_count(self, file: Path, found: int, declared: int) -> None:
+    def _check_count(self, file: Path, actual: int, declared: int) -> None:
         """Refuse a file with a wrong count of rows; pyarrow accepts it, and images would get the labels of others."""
-        if found != declared:
-            raise self._damaged(file, f"{found} rows instead of {declared}")
+        if actual != declared:
+            raise self._damage_error(file, f"{actual} rows instead of {declared}")
 
     @contextmanager
-    def _reading(self, file: Path) -> Iterator[None]:
+    def _translate_errors(self, file: Path) -> Iterator[None]:
         """Turn the errors of pyarrow into errors that name the file."""
         try:
             yield
         except pa.ArrowMemoryError as error:
             raise MemoryError(str(file)) from error
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:  # the last is for a damaged column name
-            raise self._damaged(file, first_line(error)) from error
+            raise self._damage_error(file, first_line(error)) from error
 
-    def _damaged(self, file: Path, reason: str) -> DataError:
-        return self._wrong(f"{file} is damaged or incomplete ({reason})")
+    def _damage_error(self, file: Path, reason: str) -> DataError:
+        return self._make_error(f"{file} is damaged or incomplete ({reason})")
 
 
-class Shards(Rows):
+class ParquetDataset(ParquetImages):
     """The parquet files of a public dataset; `labels` has each row's class, and `splits` the rows of each split."""
 
-    def __init__(self, folder: Folder, parts: Mapping[str, str]) -> None:
+    def __init__(self, folder: DatasetFolder, parts: Mapping[str, str]) -> None:
         """Read the paths and classes of all rows; `parts` maps each official split to a pattern of file names."""
         files = {split: sorted(folder.root.glob(pattern)) for split, pattern in parts.items()}
         for split, pattern in parts.items():
             if not files[split]:
-                raise folder.wrong(f"{folder.root} holds no file {pattern}")
+                raise folder.error(f"{folder.root} holds no file {pattern}")
         every = [file for part in files.values() for file in part]
-        super().__init__(every, sum(folder.facts.images(split) for split in SPLITS), folder.wrong)
+        super().__init__(every, sum(folder.facts.images(split) for split in SPLITS), folder.error)
         labels = [column.fill_null(-1).to_numpy() for column in self.columns]
         self.labels = np.concatenate(
-            [folder.class_numbers(file.name, held) for file, held in zip(every, labels, strict=True)]
+            [folder.to_class_numbers(file.name, held) for file, held in zip(every, labels, strict=True)]
         )
         ends = np.cumsum([0, *map(len, labels)])[np.cumsum([0, *map(len, files.values())])]
         self.splits = {split: np.arange(*part) for split, part in zip(files, pairwise(ends), strict=True)}
@@ -163,9 +168,9 @@ def _class_names(schema: pa.Schema, label: str) -> list[str]:
         return []
 
 
-def _content(schema: pa.Schema) -> str | None:
+def _image_bytes_column(schema: pa.Schema) -> str | None:
     """Return the name of the column that contains the images' bytes; the column may be part of a struct."""
-    if (name := _column(schema.names, IMAGES)) is None:
+    if (name := _find_column(schema.names, IMAGE_COLUMNS)) is None:
         return None
     kind = schema.field(name).type
     if kind in (pa.binary(), pa.large_binary()):
@@ -173,5 +178,5 @@ def _content(schema: pa.Schema) -> str | None:
     return f"{name}.bytes" if pa.types.is_struct(kind) and kind.get_field_index("bytes") >= 0 else None
 
 
-def _column(names: Sequence[str], choices: Sequence[str]) -> str | None:
+def _find_column(names: Sequence[str], choices: Sequence[str]) -> str | None:
     return next((name for name in choices if name in names), None)

@@ -27,7 +27,7 @@ from harness.specs.datasets import STAND_IN_CLASSES, Facts
 _KEY = (0x57A2D1, 0)  # key of the random number generator; views use other keys
 
 
-def samples(facts: Facts) -> Iterator[tuple[int, int, str]]:
+def stand_in_samples(facts: Facts) -> Iterator[tuple[int, int, str]]:
     """Yield the class, the number within the class, and the split of every picture in a generated dataset."""
     classes = max(facts.classes, 1)
     for label in range(classes):
@@ -38,13 +38,13 @@ def samples(facts: Facts) -> Iterator[tuple[int, int, str]]:
                 number += 1
 
 
-def put(path: Path, content: bytes | str) -> None:
+def write_file(path: Path, content: bytes | str) -> None:
     """Write a file, and create its folder if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(content.encode() if isinstance(content, str) else content)
 
 
-def picture(label: int, number: int, side: int = 72) -> NDArray[np.uint8]:
+def generate_picture(label: int, number: int, side: int = 72) -> NDArray[np.uint8]:
     """Return a picture of the class `label` as RGB pixels; both sides are between 8/9 and 4/3 of `side` pixels long."""
     u = _uniforms(label, number, block=0, count=16)
     height, width = (round(side * (8 + 4 * each) / 9) for each in u[:2])
@@ -62,17 +62,17 @@ def picture(label: int, number: int, side: int = 72) -> NDArray[np.uint8]:
     return np.rint(255 * np.clip(colour + (0.05 + 0.1 * u[15]) * noise, 0, 1)).astype(np.uint8)
 
 
-def jpeg(pixels: NDArray[np.uint8], quality: int = 90) -> bytes:
+def encode_jpeg(pixels: NDArray[np.uint8], quality: int = 90) -> bytes:
     """Encode pixels as a JPEG file."""
-    return _encoded(pixels, format="JPEG", quality=quality)
+    return _encode(pixels, format="JPEG", quality=quality)
 
 
-def png(pixels: NDArray[np.uint8]) -> bytes:
+def encode_png(pixels: NDArray[np.uint8]) -> bytes:
     """Encode the pixels of a picture or a mask as a PNG file."""
-    return _encoded(pixels, format="PNG")
+    return _encode(pixels, format="PNG")
 
 
-def _encoded(pixels: NDArray[np.uint8], **options: object) -> bytes:
+def _encode(pixels: NDArray[np.uint8], **options: object) -> bytes:
     out = io.BytesIO()
     Image.fromarray(pixels).save(out, **options)  # type: ignore[arg-type]
     return out.getvalue()
@@ -83,4 +83,4 @@ def _uniforms(label: int, number: int, *, block: int, count: int) -> NDArray[np.
     first = block << 64 | number << 128 | label << 192
     # Philox increases the counter before it draws the first number
     generator = np.random.Philox(key=_KEY, counter=(first - 1) % 2**256)
-    return philox.uniforms(generator.random_raw(count))
+    return philox.to_uniform(generator.random_raw(count))

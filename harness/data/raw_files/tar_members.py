@@ -10,7 +10,7 @@ from typing import NamedTuple
 from harness.core.errors import DataError
 
 
-class Member(NamedTuple):
+class TarMember(NamedTuple):
     """A file in an archive: its name without folders, and the position and number of its bytes in the archive."""
 
     name: str
@@ -18,13 +18,17 @@ class Member(NamedTuple):
     size: int
 
 
-def members(archive: Path, start: int = 0) -> list[Member]:
+def list_members(archive: Path, start: int = 0) -> list[TarMember]:
     """List the files of an archive, or of an archive inside it that begins at byte `start`."""
     try:
         with archive.open("rb") as file:
             file.seek(start)
             with tarfile.TarFile(fileobj=file) as tar:
-                found = [Member(PurePosixPath(one.name).name, one.offset_data, one.size) for one in tar if one.isreg()]
+                members = [
+                    TarMember(PurePosixPath(info.name).name, info.offset_data, info.size)
+                    for info in tar
+                    if info.isreg()
+                ]
                 # tarfile takes a broken header for the end of the archive, but at the real end there are only zeros
                 file.seek(tar.offset)
                 whole = file.read(tarfile.BLOCKSIZE) == bytes(tarfile.BLOCKSIZE)
@@ -34,17 +38,17 @@ def members(archive: Path, start: int = 0) -> list[Member]:
         raise DataError(
             f"{archive} is damaged or incomplete: there is no file header at byte {tar.offset}; fetch it again"
         )
-    return found
+    return members
 
 
-class Archive:
+class TarReader:
     """An archive that several threads can read at the same time."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file = path.open("rb")
 
-    def content(self, member: Member) -> bytes:
+    def read(self, member: TarMember) -> bytes:
         """Return the bytes of a file in the archive."""
         content = os.pread(self._file.fileno(), member.size, member.start)
         if len(content) != member.size:

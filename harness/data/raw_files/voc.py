@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.core.errors import DataError
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, Listing, joined
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, ImageListing, concatenate_splits
 from harness.specs.datasets import Facts
 
 VOC_WHERE = (
@@ -19,23 +19,23 @@ CLASSES = (
     *("aeroplane", "bicycle", "bird", "boat", "bottle", "bus", "car", "cat", "chair", "cow"),
     *("diningtable", "dog", "horse", "motorbike", "person", "pottedplant", "sheep", "sofa", "train", "tvmonitor"),
 )
-VOC2007, VOC2012, SBD = "VOCdevkit/VOC2007", "VOCdevkit/VOC2012", "benchmark_RELEASE/dataset"
+VOC2007_FOLDER, VOC2012_FOLDER, SBD_FOLDER = "VOCdevkit/VOC2007", "VOCdevkit/VOC2012", "benchmark_RELEASE/dataset"
 OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}  # our name of each split, and VOC's
-TESTS = "VOCtest_06-Nov-2007"
+TEST_ARCHIVE_NAME = "VOCtest_06-Nov-2007"
 
 
-def open_voc2007(source: Path, facts: Facts) -> tuple[Folder, Listing]:
-    root = located(source, VOC2007, ("VOCtrainval_06-Nov-2007.tar",), VOC_WHERE)
-    _join_tests(source, root)
-    folder = Folder(root, facts, VOC_WHERE)
+def open_voc2007(source: Path, facts: Facts) -> tuple[DatasetFolder, ImageListing]:
+    root = find_or_unpack(source, VOC2007_FOLDER, ("VOCtrainval_06-Nov-2007.tar",), VOC_WHERE)
+    _merge_test_archive(source, root)
+    folder = DatasetFolder(root, facts, VOC_WHERE)
     parts = {
         split: unlabelled_rows(read_image_ids(folder, f"ImageSets/Main/{name}.txt"))
         for split, name in OFFICIAL_SPLITS.items()
     }
-    return folder, joined(parts)
+    return folder, concatenate_splits(parts)
 
 
-def _join_tests(source: Path, root: Path) -> None:
+def _merge_test_archive(source: Path, root: Path) -> None:
     """Unpack the archive of the test split, and move its files into the folder of the other splits.
 
     The list of test images is moved last, so its presence shows that all files have been moved.
@@ -43,8 +43,8 @@ def _join_tests(source: Path, root: Path) -> None:
     last = Path("ImageSets/Main/test.txt")
     if (root / last).is_file():
         return
-    unpacked = located(source, TESTS, (f"{TESTS}.tar",), VOC_WHERE)
-    inner = unpacked / VOC2007
+    unpacked = find_or_unpack(source, TEST_ARCHIVE_NAME, (f"{TEST_ARCHIVE_NAME}.tar",), VOC_WHERE)
+    inner = unpacked / VOC2007_FOLDER
     files = [path.relative_to(inner) for path in inner.rglob("*") if path.is_file()]
     try:
         for file in sorted(files, key=lambda file: file == last):
@@ -55,8 +55,8 @@ def _join_tests(source: Path, root: Path) -> None:
         raise DataError(f"{inner} cannot be moved into {root} ({error}); move it there yourself") from error
 
 
-def read_image_ids(folder: Folder, file: str) -> list[str]:
-    return [line for _, line in folder.lines(file)]
+def read_image_ids(folder: DatasetFolder, file: str) -> list[str]:
+    return [line for _, line in folder.read_lines(file)]
 
 
 def unlabelled_rows(images: Sequence[str]) -> list[tuple[str, int]]:

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.targets import (
     ABSENT,
     DIFFICULT,
@@ -39,7 +39,7 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
 
     Later objects are drawn over earlier ones. If there is a third object, it is marked as difficult.
     """
-    pixels = picture(number, number) // 4
+    pixels = generate_picture(number, number) // 4
     full_height, full_width, _ = pixels.shape
     mask = np.zeros((full_height, full_width), dtype=np.uint8)
     boxes = []
@@ -51,30 +51,30 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
         y, x = np.mgrid[:height, :width]
         inside = ((2 * y + 1) / height - 1) ** 2 + ((2 * x + 1) / width - 1) ** 2 <= 1
         window = (slice(top, top + height), slice(left, left + width))
-        pixels[window][inside] = picture(kind, 3 * number + place)[:height, :width][inside]
+        pixels[window][inside] = generate_picture(kind, 3 * number + place)[:height, :width][inside]
         mask[window][inside] = kind + 1
         boxes.append((left, top, left + width, top + height, kind, int(place == 2)))
     return GeneratedScene(pixels, boxes, mask)
 
 
-def write_2007(root: Path, facts: Facts, classes: Sequence[str], owners: Mapping[str, str]) -> None:
-    """Write generated pictures with the layout of VOC 2007; `owners` maps our name of each split to VOC's."""
+def write_voc2007(root: Path, facts: Facts, classes: Sequence[str], official_splits: Mapping[str, str]) -> None:
+    """Write generated pictures with the layout of VOC 2007; `official_splits` maps our name of each split to VOC's."""
     lists: dict[str, str] = {}
-    for count, (label, number, split) in enumerate(samples(facts), start=1):
-        image, found = f"{count:06d}", generate_scene(label, number, facts.classes)
-        put(root / f"JPEGImages/{image}.jpg", jpeg(found.pixels))
-        put(root / f"Annotations/{image}.xml", _annotation(found, classes))
-        lists[owners[split]] = lists.get(owners[split], "") + f"{image}\n"
+    for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
+        image, scene = f"{count:06d}", generate_scene(label, number, facts.classes)
+        write_file(root / f"JPEGImages/{image}.jpg", encode_jpeg(scene.pixels))
+        write_file(root / f"Annotations/{image}.xml", _annotation_xml(scene, classes))
+        lists[official_splits[split]] = lists.get(official_splits[split], "") + f"{image}\n"
         for kind in range(facts.classes):
-            difficult = [box[5] for box in found.boxes if box[4] == kind]
+            difficult = [box[5] for box in scene.boxes if box[4] == kind]
             flag = (DIFFICULT if all(difficult) else PRESENT) if difficult else ABSENT
-            name = f"{classes[kind]}_{owners[split]}"
+            name = f"{classes[kind]}_{official_splits[split]}"
             lists[name] = lists.get(name, "") + f"{image} {flag:2d}\n"
     for name, lines in lists.items():
-        put(root / f"ImageSets/Main/{name}.txt", lines)
+        write_file(root / f"ImageSets/Main/{name}.txt", lines)
 
 
-def write_2012(root: Path, sbd: Path, facts: Facts) -> None:
+def write_voc2012(root: Path, sbd: Path, facts: Facts) -> None:
     """Write generated pictures with the layouts of VOC 2012 and the SBD.
 
     As in the real datasets, some images are in both VOC 2012 and the SBD.
@@ -84,37 +84,37 @@ def write_2012(root: Path, sbd: Path, facts: Facts) -> None:
     lists: dict[Path, str] = {}
     (sbd / "cls").mkdir(parents=True)
     kinds = facts.classes - 1  # class 0 is the background
-    for count, (label, number, split) in enumerate(samples(facts), start=1):
-        image, found = f"2008_{count:06d}", generate_scene(label % kinds, number, kinds)
-        content = jpeg(found.pixels)
-        put(root / f"JPEGImages/{image}.jpg", content)
+    for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
+        image, scene = f"2008_{count:06d}", generate_scene(label % kinds, number, kinds)
+        content = encode_jpeg(scene.pixels)
+        write_file(root / f"JPEGImages/{image}.jpg", content)
         official, shared = split == "test" or count % 2 == 0, count % 10 == 0
         listed = []
         if official:
-            put(root / f"SegmentationClass/{image}.png", _coloured(_bordered(found.mask)))
+            write_file(root / f"SegmentationClass/{image}.png", _encode_palette_png(_add_void_borders(scene.mask)))
             listed.append(root / f"ImageSets/Segmentation/{'val' if split == 'test' else 'train'}.txt")
         if shared or not official:
-            put(sbd / f"img/{image}.jpg", content)
-            savemat(sbd / f"cls/{image}.mat", {"GTcls": {"Segmentation": found.mask}})
+            write_file(sbd / f"img/{image}.jpg", content)
+            savemat(sbd / f"cls/{image}.mat", {"GTcls": {"Segmentation": scene.mask}})
             listed.append(sbd / ("val.txt" if count % 3 == 0 else "train.txt"))
         for path in listed:
             lists[path] = lists.get(path, "") + f"{image}\n"
     for path, lines in lists.items():
-        put(path, lines)
+        write_file(path, lines)
 
 
-def _annotation(found: GeneratedScene, classes: Sequence[str]) -> str:
+def _annotation_xml(scene: GeneratedScene, classes: Sequence[str]) -> str:
     """Return the annotation file of an image, in which pixels are numbered from 1."""
-    height, width = found.mask.shape
+    height, width = scene.mask.shape
     lines = [f"<size><width>{width}</width><height>{height}</height><depth>3</depth></size>"]
-    for left, top, right, bottom, kind, difficult in found.boxes:
+    for left, top, right, bottom, kind, difficult in scene.boxes:
         corners = f"<xmin>{left + 1}</xmin><ymin>{top + 1}</ymin><xmax>{right}</xmax><ymax>{bottom}</ymax>"
         marks = f"<name>{classes[kind]}</name><difficult>{difficult}</difficult>"
         lines.append(f"<object>{marks}<bndbox>{corners}</bndbox></object>")
     return "\n".join(["<annotation>", *lines, "</annotation>"]) + "\n"
 
 
-def _bordered(mask: NDArray[np.uint8]) -> NDArray[np.uint8]:
+def _add_void_borders(mask: NDArray[np.uint8]) -> NDArray[np.uint8]:
     """Mark the border of every object as void, as in the official masks."""
     border = np.zeros(mask.shape, dtype=bool)
     border[1:] |= mask[1:] != mask[:-1]
@@ -122,7 +122,7 @@ def _bordered(mask: NDArray[np.uint8]) -> NDArray[np.uint8]:
     return np.where(border, VOID, mask).astype(np.uint8)
 
 
-def _coloured(mask: NDArray[np.uint8]) -> bytes:
+def _encode_palette_png(mask: NDArray[np.uint8]) -> bytes:
     """Encode a mask as a PNG file with a colour palette, as in the official masks."""
     image, out = Image.fromarray(mask), io.BytesIO()
     image.putpalette(hashlib.shake_256(b"palette").digest(3 * 256))

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import Facts
 
 TITLE = "FGVC-Aircraft"
@@ -21,31 +21,31 @@ STAND_IN_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")
 OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official images and splits, labelled by variant."""
-    root = located(source, "fgvc-aircraft-2013b", ("fgvc-aircraft-2013b.tar.gz",), WHERE)
-    folder = Folder(root / "data", facts, WHERE)
-    classes = folder.class_list("variants.txt")
-    listing = joined(
+    root = find_or_unpack(source, "fgvc-aircraft-2013b", ("fgvc-aircraft-2013b.tar.gz",), WHERE)
+    folder = DatasetFolder(root / "data", facts, WHERE)
+    classes = folder.read_class_list("variants.txt")
+    listing = concatenate_splits(
         {
-            split: folder.listed(f"images_variant_{part}.txt", classes, _parse_line)
+            split: folder.read_labelled_images(f"images_variant_{part}.txt", classes, _parse_line)
             for split, part in OFFICIAL_SPLITS.items()
         }
     )
-    return folder.source(listing, classes, listing.splits)
+    return folder.to_source_dataset(listing, classes, listing.splits)
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "fgvc-aircraft-2013b/data"
     lists: dict[str, list[str]] = {part: [] for part in OFFICIAL_SPLITS.values()}
-    for label, number, split in samples(facts):
+    for label, number, split in stand_in_samples(facts):
         image = f"{1000 * (label + 1) + number:07d}"
-        put(root / f"images/{image}.jpg", jpeg(picture(label, number)))
+        write_file(root / f"images/{image}.jpg", encode_jpeg(generate_picture(label, number)))
         lists[OFFICIAL_SPLITS[split]].append(f"{image} {STAND_IN_CLASS_NAMES[label]}")
-    put(root / "variants.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+    write_file(root / "variants.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
     for part, images in lists.items():
-        put(root / f"images_variant_{part}.txt", "\n".join(images) + "\n")
+        write_file(root / f"images_variant_{part}.txt", "\n".join(images) + "\n")
 
 
 def _parse_line(line: str) -> tuple[str, str]:

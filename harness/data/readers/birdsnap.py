@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, home, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.specs.datasets import Facts
 
@@ -30,15 +30,15 @@ STAND_IN_SPECIES = (  # the classes that `write_stand_in` generates
 )
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
-    root = located(source, "birdsnap", ("birdsnap.tgz",), WHERE)
-    lists, pictures = Folder(root, facts, WHERE), Folder(home(root, "download"), facts, WHERE)
-    pictures.class_folders("images")
-    species = [line.split("\t") for _, line in lists.lines("species.txt")[1:]]
-    images = lists.listed("images.txt", [row[0] for row in species], _parse_line, header=1)
-    testing = {f"images/{line}" for _, line in lists.lines("test_images.txt")[1:]}
-    listing = joined(
+    root = find_or_unpack(source, "birdsnap", ("birdsnap.tgz",), WHERE)
+    lists, pictures = DatasetFolder(root, facts, WHERE), DatasetFolder(dataset_root(root, "download"), facts, WHERE)
+    pictures.list_class_folders("images")
+    species = [line.split("\t") for _, line in lists.read_lines("species.txt")[1:]]
+    images = lists.read_labelled_images("images.txt", [row[0] for row in species], _parse_line, header=1)
+    testing = {f"images/{line}" for _, line in lists.read_lines("test_images.txt")[1:]}
+    listing = concatenate_splits(
         {
             "train": [(name, label) for name, label in images if name not in testing],
             "test": [(name, label) for name, label in images if name in testing],
@@ -46,7 +46,7 @@ def read(source: Path, facts: Facts) -> Source:
     )
     train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "birdsnap")
     splits = {"train": train, "valid": valid, "test": listing.splits["test"]}
-    return pictures.source(listing, tuple(row[-1] for row in species), splits)
+    return pictures.to_source_dataset(listing, tuple(row[-1] for row in species), splits)
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -54,15 +54,15 @@ def write_stand_in(target: Path, facts: Facts) -> None:
     root = target / "birdsnap"
     names = [f"{number}\t" + "\t".join(each) for number, each in enumerate(STAND_IN_SPECIES, start=1)]
     images, testing = ["url\tmd5\tpath\tspecies_id\tbb_x1"], ["path"]
-    for label, number, split in samples(facts):
+    for label, number, split in stand_in_samples(facts):
         path = f"{STAND_IN_SPECIES[label][-1]}/{100 * number + label}.jpg"
-        put(root / "images" / path, jpeg(picture(label, number)))
+        write_file(root / "images" / path, encode_jpeg(generate_picture(label, number)))
         images.append(f"http://localhost/{number}.jpg\t{number:032x}\t{path}\t{label + 1}\t0")
         if split == "test":
             testing.append(path)
-    put(root / "species.txt", "\n".join(["id\tcommon\tscientific\tdir", *names]) + "\n")
-    put(root / "images.txt", "\n".join(images) + "\n")
-    put(root / "test_images.txt", "\n".join(testing) + "\n")
+    write_file(root / "species.txt", "\n".join(["id\tcommon\tscientific\tdir", *names]) + "\n")
+    write_file(root / "images.txt", "\n".join(images) + "\n")
+    write_file(root / "test_images.txt", "\n".join(testing) + "\n")
 
 
 def _parse_line(line: str) -> tuple[str, str]:

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, Listing, home
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, ImageListing, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
@@ -21,16 +21,16 @@ TITLE = "Caltech-101"
 LAYOUT = "101_ObjectCategories/<class>/*.jpg, 101_ObjectCategories.tar.gz or caltech-101.zip"
 WHERE = "CaltechDATA (https://data.caltech.edu/records/mzrjq-6wc02: caltech-101.zip)"
 # the classes that `write_stand_in` generates
-CLASSES = ("BACKGROUND_Google", "Faces_easy", "accordion", "airplanes", "yin_yang")
+STAND_IN_CLASS_NAMES = ("BACKGROUND_Google", "Faces_easy", "accordion", "airplanes", "yin_yang")
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return all images.
 
     The hash of an image's name decides whether the image is used for training, validation or testing.
     """
-    folder = Folder(_root(source), facts, WHERE)
-    classes = folder.class_folders()
+    folder = DatasetFolder(_find_images(source), facts, WHERE)
+    classes = folder.list_class_folders()
     names = [f"{name}/{file.name}" for name in classes for file in sorted((folder.root / name).glob("image_*.jpg"))]
     numbers = {name: number for number, name in enumerate(classes)}
     labels = np.array([numbers[name.split("/")[0]] for name in names], dtype=np.int64)
@@ -38,19 +38,22 @@ def read(source: Path, facts: Facts) -> Source:
     everything = np.arange(len(names))
     test, drawn = hold_out_balanced(names, labels, everything, train_each + valid_each, "caltech101")
     train, valid = hold_out_balanced(names, labels, drawn, valid_each, "caltech101")
-    listing = Listing(names, labels, {"all": everything})
-    return folder.source(listing, classes, {"train": train, "valid": valid, "test": test})
+    listing = ImageListing(names, labels, {"all": everything})
+    return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": test})
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
-    for label, number, _ in samples(facts):
-        put(target / f"101_ObjectCategories/{CLASSES[label]}/image_{number + 1:04d}.jpg", jpeg(picture(label, number)))
+    for label, number, _ in stand_in_samples(facts):
+        write_file(
+            target / f"101_ObjectCategories/{STAND_IN_CLASS_NAMES[label]}/image_{number + 1:04d}.jpg",
+            encode_jpeg(generate_picture(label, number)),
+        )
 
 
-def _root(source: Path) -> Path:
+def _find_images(source: Path) -> Path:
     """Return the folder of images, after unpacking caltech-101.zip or 101_ObjectCategories.tar.gz if necessary."""
-    outer = home(home(source, "caltech101"), "caltech-101")
+    outer = dataset_root(dataset_root(source, "caltech101"), "caltech-101")
     if (outer / "caltech-101.zip").is_file() and not (outer / "101_ObjectCategories").is_dir():
-        outer = located(outer, "caltech-101", ("caltech-101.zip",), WHERE)
-    return located(outer, "101_ObjectCategories", ("101_ObjectCategories.tar.gz",), WHERE)
+        outer = find_or_unpack(outer, "caltech-101", ("caltech-101.zip",), WHERE)
+    return find_or_unpack(outer, "101_ObjectCategories", ("101_ObjectCategories.tar.gz",), WHERE)

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, home, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.specs.datasets import Facts
 
@@ -29,25 +29,25 @@ STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
 TRAIN_ANNOTATIONS, TEST_ANNOTATIONS = "devkit/cars_train_annos.mat", "cars_test_annos_withlabels.mat"
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits, with some training images held out at random for validation."""
-    root = home(source, "stanford_cars")
+    root = dataset_root(source, "stanford_cars")
     for part, archive in (
         ("devkit", "car_devkit.tgz"),
         ("cars_train", "cars_train.tgz"),
         ("cars_test", "cars_test.tgz"),
     ):
-        located(root, part, (archive,), WHERE)
-    folder = Folder(root, facts, WHERE)
-    classes = tuple(str(name) for name in folder.matlab("devkit/cars_meta.mat", "class_names"))
-    listing = joined(
+        find_or_unpack(root, part, (archive,), WHERE)
+    folder = DatasetFolder(root, facts, WHERE)
+    classes = tuple(str(name) for name in folder.read_matlab_variable("devkit/cars_meta.mat", "class_names"))
+    listing = concatenate_splits(
         {
             "train": _read_annotations(folder, TRAIN_ANNOTATIONS, "cars_train"),
             "test": _read_annotations(folder, TEST_ANNOTATIONS, "cars_test"),
         }
     )
     train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "cars")
-    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
+    return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -56,10 +56,10 @@ def write_stand_in(target: Path, facts: Facts) -> None:
 
     root = target / "stanford_cars"
     rows: dict[str, list[tuple[object, ...]]] = {"cars_train": [], "cars_test": []}
-    for label, number, split in sorted(samples(facts), key=lambda sample: sample[1]):
+    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
         part = "cars_test" if split == "test" else "cars_train"
-        pixels, name = picture(label, number), f"{len(rows[part]) + 1:05d}.jpg"
-        put(root / part / name, jpeg(pixels))
+        pixels, name = generate_picture(label, number), f"{len(rows[part]) + 1:05d}.jpg"
+        write_file(root / part / name, encode_jpeg(pixels))
         rows[part].append((1, 1, pixels.shape[1], pixels.shape[0], label + 1, name))
     (root / "devkit").mkdir(parents=True, exist_ok=True)
     fields = [(name, object) for name in ("bbox_x1", "bbox_y1", "bbox_x2", "bbox_y2", "class", "fname")]
@@ -68,11 +68,11 @@ def write_stand_in(target: Path, facts: Facts) -> None:
     savemat(root / "devkit/cars_meta.mat", {"class_names": np.array([STAND_IN_CLASS_NAMES], dtype=object)})
 
 
-def _read_annotations(folder: Folder, file: str, part: str) -> list[tuple[str, int]]:
-    annotations = folder.matlab(file, "annotations")
+def _read_annotations(folder: DatasetFolder, file: str, part: str) -> list[tuple[str, int]]:
+    annotations = folder.read_matlab_variable(file, "annotations")
     if "class" not in (annotations.dtype.names or ()):
         # the official development kit contains a list of test images without classes, which cannot be used
-        raise folder.wrong(f"{folder.root / file} holds no classes")
-    labels = folder.class_numbers(file, (int(row["class"]) for row in annotations), first=1)
+        raise folder.error(f"{folder.root / file} holds no classes")
+    labels = folder.to_class_numbers(file, (int(row["class"]) for row in annotations), first=1)
     names = [f"{part}/{row['fname']}" for row in annotations]
     return list(zip(names, labels.tolist(), strict=True))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
-from harness.data.storage.source import Source
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import Facts
 
 TITLE = "CIFAR-10"
@@ -23,7 +23,7 @@ CIFAR10 = CifarLayout(
 )
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits of CIFAR-10, with some training images of each class held out for validation."""
     return read_cifar(source, facts, CIFAR10)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
-from harness.data.storage.source import Source
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import Facts
 
 TITLE = "CIFAR-100"
@@ -33,7 +33,7 @@ CIFAR100 = CifarLayout(
 )
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits of CIFAR-100, with some training images held out at random for validation."""
     return read_cifar(source, facts, CIFAR100)
 

@@ -12,45 +12,48 @@ import hashlib
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.storage.source import Source
+from harness.data.storage.source import SourceDataset
 
 TITLE = "handwritten digits"
 WHERE = "built in, from scikit-learn"
-SIZES = {"test": 500, "valid": 200}  # number of images for testing and validation; all other images are for training
-BRIGHTEST = 16
+SPLIT_SIZES = {
+    "test": 500,
+    "valid": 200,
+}  # number of images for testing and validation; all other images are for training
+MAX_PIXEL_VALUE = 16
 
 
-def digits() -> Source:
+def read_digits() -> SourceDataset:
     """Return the images and labels, split into train (1097), valid (200) and test (500)."""
     from sklearn.datasets import load_digits  # noqa: PLC0415 - slow to import, and only preparation needs it
 
     bunch = load_digits()
-    pixels = np.repeat(enlarge(bunch.images.astype(np.int64))[..., None], 3, axis=-1)
-    return Source(
+    pixels = np.repeat(enlarge_threefold(bunch.images.astype(np.int64))[..., None], 3, axis=-1)
+    return SourceDataset(
         names=[f"digits/{number}" for number in range(len(pixels))],
         labels=bunch.target.astype(np.int64),
         classes=tuple(str(digit) for digit in range(10)),
-        splits=divide(len(pixels)),
+        splits=split_by_hash(len(pixels)),
         image=pixels.__getitem__,
     )
 
 
-def divide(images: int) -> dict[str, NDArray[np.int64]]:
+def split_by_hash(images: int) -> dict[str, NDArray[np.int64]]:
     """Divide images into splits by the sha256 of their numbers, so that no library version can change the splits."""
     order = sorted(range(images), key=lambda number: hashlib.sha256(f"digits/{number}".encode()).digest())
     splits, start = {}, 0
-    for split, size in (*SIZES.items(), ("train", images - sum(SIZES.values()))):
+    for split, size in (*SPLIT_SIZES.items(), ("train", images - sum(SPLIT_SIZES.values()))):
         splits[split] = np.array(sorted(order[start : start + size]), dtype=np.int64)
         start += size
     return splits
 
 
-def enlarge(images: NDArray[np.int64]) -> NDArray[np.uint8]:
+def enlarge_threefold(images: NDArray[np.int64]) -> NDArray[np.uint8]:
     """Triple the height and width of images by bilinear interpolation, and scale their values to the range 0 to 255."""
     for axis in (1, 2):
         edge = np.pad(images, [(1, 1) if each == axis else (0, 0) for each in range(3)], mode="edge")
         before, here, after = (np.moveaxis(edge, axis, -1)[..., i : i + images.shape[axis]] for i in range(3))
         triple = np.stack([before + 2 * here, 3 * here, 2 * here + after], axis=-1)
         images = np.moveaxis(triple.reshape(*here.shape[:-1], -1), -1, axis)
-    full = 9 * BRIGHTEST
+    full = 9 * MAX_PIXEL_VALUE
     return ((255 * images + full // 2) // full).astype(np.uint8)

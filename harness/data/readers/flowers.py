@@ -6,10 +6,10 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, home, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import Facts
 
 TITLE = "Oxford 102 Flowers"
@@ -18,25 +18,30 @@ WHERE = "the 102 Flowers page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/f
 OFFICIAL_SPLITS = {"train": "trnid", "valid": "valid", "test": "tstid"}
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official images and splits; the classes have only numbers, because the files contain no names."""
-    root = home(source, "flowers-102")
-    located(root, "jpg", ("102flowers.tgz",), WHERE)
-    folder = Folder(root, facts, WHERE)
-    labels = folder.class_numbers("imagelabels.mat", folder.matlab("imagelabels.mat", "labels"), first=1)
+    root = dataset_root(source, "flowers-102")
+    find_or_unpack(root, "jpg", ("102flowers.tgz",), WHERE)
+    folder = DatasetFolder(root, facts, WHERE)
+    labels = folder.to_class_numbers(
+        "imagelabels.mat", folder.read_matlab_variable("imagelabels.mat", "labels"), first=1
+    )
     parts = {
-        split: folder.matlab("setid.mat", variable).astype(np.int64) for split, variable in OFFICIAL_SPLITS.items()
+        split: folder.read_matlab_variable("setid.mat", variable).astype(np.int64)
+        for split, variable in OFFICIAL_SPLITS.items()
     }
     for part in parts.values():
         strange = [number for number in part if not 1 <= number <= len(labels)]
         if strange:
-            raise folder.wrong(
+            raise folder.error(
                 f"{root / 'setid.mat'} names image {strange[0]}; there are labels for {len(labels)} images"
             )
-    listing = joined(
+    listing = concatenate_splits(
         {split: [(f"jpg/image_{n:05d}.jpg", int(labels[n - 1])) for n in part] for split, part in parts.items()}
     )
-    return folder.source(listing, tuple(str(number) for number in range(1, facts.classes + 1)), listing.splits)
+    return folder.to_source_dataset(
+        listing, tuple(str(number) for number in range(1, facts.classes + 1)), listing.splits
+    )
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -49,9 +54,9 @@ def write_stand_in(target: Path, facts: Facts) -> None:
     root = target / "flowers-102"
     labels: list[int] = []
     parts: dict[str, list[int]] = {variable: [] for variable in OFFICIAL_SPLITS.values()}
-    for label, number, split in sorted(samples(facts), key=lambda sample: (-sample[0], sample[1])):
+    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: (-sample[0], sample[1])):
         labels.append(label + 1)
         parts[OFFICIAL_SPLITS[split]].append(len(labels))
-        put(root / f"jpg/image_{len(labels):05d}.jpg", jpeg(picture(label, number)))
+        write_file(root / f"jpg/image_{len(labels):05d}.jpg", encode_jpeg(generate_picture(label, number)))
     savemat(root / "imagelabels.mat", {"labels": np.array(labels, dtype=np.uint8)})
     savemat(root / "setid.mat", {name: np.array(numbers, dtype=np.uint16) for name, numbers in parts.items()})

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
@@ -19,14 +19,16 @@ WHERE = "the Food-101 page of ETH Zurich (https://data.vision.ee.ethz.ch/cvl/dat
 STAND_IN_CLASS_NAMES = ("apple_pie", "baby_back_ribs", "baklava", "beef_carpaccio", "beef_tartare")
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
-    folder = Folder(located(source, "food-101", ("food-101.tar.gz",), WHERE), facts, WHERE)
-    classes = folder.class_folders("images")
-    listing = joined({split: folder.listed(f"meta/{split}.txt", classes, _parse_line) for split in ("train", "test")})
+    folder = DatasetFolder(find_or_unpack(source, "food-101", ("food-101.tar.gz",), WHERE), facts, WHERE)
+    classes = folder.list_class_folders("images")
+    listing = concatenate_splits(
+        {split: folder.read_labelled_images(f"meta/{split}.txt", classes, _parse_line) for split in ("train", "test")}
+    )
     per_class = facts.valid_images // facts.classes
     train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "food101")
-    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
+    return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -35,14 +37,14 @@ def write_stand_in(target: Path, facts: Facts) -> None:
     images: dict[str, dict[str, list[str]]] = {
         split: {name: [] for name in STAND_IN_CLASS_NAMES} for split in ("train", "test")
     }
-    for label, number, split in samples(facts):
+    for label, number, split in stand_in_samples(facts):
         image = f"{STAND_IN_CLASS_NAMES[label]}/{1000 * number + 39}"
-        put(root / f"images/{image}.jpg", jpeg(picture(label, number)))
+        write_file(root / f"images/{image}.jpg", encode_jpeg(generate_picture(label, number)))
         images["test" if split == "test" else "train"][STAND_IN_CLASS_NAMES[label]].append(image)
-    put(root / "meta/classes.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
+    write_file(root / "meta/classes.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
     for split, by_class in images.items():
-        put(root / f"meta/{split}.json", json.dumps(by_class))
-        put(root / f"meta/{split}.txt", "".join(f"{image}\n" for each in by_class.values() for image in each))
+        write_file(root / f"meta/{split}.json", json.dumps(by_class))
+        write_file(root / f"meta/{split}.txt", "".join(f"{image}\n" for each in by_class.values() for image in each))
 
 
 def _parse_line(line: str) -> tuple[str, str]:

@@ -18,12 +18,12 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, Numbers, home, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.raw_files.tar_members import Archive, members
-from harness.data.storage.source import Source
-from harness.data.storage.splits import last_by_md5
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, Numbers, concatenate_splits, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.raw_files.tar_members import TarReader, list_members
+from harness.data.storage.source import SourceDataset
+from harness.data.storage.splits import hold_out_last_by_md5
 from harness.specs.datasets import Facts
 
 TITLE = "ImageNet, ILSVRC 2012"
@@ -36,33 +36,39 @@ WHERE = (
     "https://image-net.org/download-images (ILSVRC2012: the training and validation images and the devkit), "
     "Kaggle's imagenet-object-localization-challenge, or the parquet files of imagenet-1k on Hugging Face"
 )
-WNIDS = ("n01440764", "n01443537", "n01484850", "n01491361", "n01494475")  # the classes that `write_stand_in` generates
+STAND_IN_WNIDS = (
+    "n01440764",
+    "n01443537",
+    "n01484850",
+    "n01491361",
+    "n01494475",
+)  # the classes that `write_stand_in` generates
 DEVKIT = "ILSVRC2012_devkit_t12"
-TARS = {"train": "ILSVRC2012_img_train.tar", "test": "ILSVRC2012_img_val.tar"}
-KAGGLE, KAGGLE_TRUTH = "ILSVRC/Data/CLS-LOC", "LOC_val_solution.csv"
-PARQUET = {"train": "train-*.parquet", "test": "validation-*.parquet"}
+TAR_FILES = {"train": "ILSVRC2012_img_train.tar", "test": "ILSVRC2012_img_val.tar"}
+KAGGLE_FOLDER, KAGGLE_LABELS_FILE = "ILSVRC/Data/CLS-LOC", "LOC_val_solution.csv"
+PARQUET_PATTERNS = {"train": "train-*.parquet", "test": "validation-*.parquet"}
 # In Hugging Face's files, the class is repeated at the end of the name: n01440764_10026_n01440764.JPEG.
 _NAME = re.compile(r"((n\d{8})_\d+|ILSVRC2012_val_\d{8})(?:_(n\d{8}))?\.JPEG")
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits; the last training images in the order of TensorFlow Datasets are the valid split."""
-    root = home(source, "data")
-    if next(root.glob(PARQUET["train"]), None):
-        return _from_parquet(Folder(root, facts, WHERE))
-    if (source / TARS["train"]).is_file():
-        return _from_tars(Folder(source, facts, WHERE))
-    tree = home(source, KAGGLE)
+    root = dataset_root(source, "data")
+    if next(root.glob(PARQUET_PATTERNS["train"]), None):
+        return _from_parquet(DatasetFolder(root, facts, WHERE))
+    if (source / TAR_FILES["train"]).is_file():
+        return _from_tars(DatasetFolder(source, facts, WHERE))
+    tree = dataset_root(source, KAGGLE_FOLDER)
     if not (tree / "train").is_dir():
-        known = f"neither {TARS['train']} nor a folder train nor files {PARQUET['train']}"
+        known = f"neither {TAR_FILES['train']} nor a folder train nor files {PARQUET_PATTERNS['train']}"
         raise DataError(f"{source} holds {known}; get the dataset from {WHERE}")
-    return _from_tree(Folder(tree, facts, WHERE), Folder(source, facts, WHERE))
+    return _from_tree(DatasetFolder(tree, facts, WHERE), DatasetFolder(source, facts, WHERE))
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with a folder for each class."""
-    for split, wnid, name, content in _generated(facts):
-        put(target / ("val" if split == "test" else "train") / wnid / name, content)
+    for split, wnid, name, content in _stand_in_images(facts):
+        write_file(target / ("val" if split == "test" else "train") / wnid / name, content)
 
 
 def write_stand_in_parquet(target: Path, facts: Facts) -> None:
@@ -71,9 +77,9 @@ def write_stand_in_parquet(target: Path, facts: Facts) -> None:
     import pyarrow.parquet as pq  # noqa: PLC0415
 
     rows: dict[str, list[dict[str, object]]] = {"train": [], "validation": []}
-    for split, wnid, name, content in _generated(facts):
+    for split, wnid, name, content in _stand_in_images(facts):
         image = {"bytes": content, "path": name.replace(".JPEG", f"_{wnid}.JPEG")}
-        rows["validation" if split == "test" else "train"].append({"image": image, "label": WNIDS.index(wnid)})
+        rows["validation" if split == "test" else "train"].append({"image": image, "label": STAND_IN_WNIDS.index(wnid)})
     target.mkdir(parents=True, exist_ok=True)
     shards = 2
     for part, held in rows.items():
@@ -83,12 +89,12 @@ def write_stand_in_parquet(target: Path, facts: Facts) -> None:
             pq.write_table(table, target / f"{part}-{shard:05d}-of-{shards:05d}.parquet", row_group_size=20)
 
 
-def class_tree(folder: Folder, part: str, classes: tuple[str, ...]) -> list[tuple[str, int]]:
+def list_class_images(folder: DatasetFolder, part: str, classes: tuple[str, ...]) -> list[tuple[str, int]]:
     """Return the images in the folders `part`/<class>, with their class numbers, sorted by file name."""
-    found = folder.class_folders(part)
-    if found != classes:
-        strange = ", ".join(sorted(set(found) ^ set(classes))[:5])
-        raise folder.wrong(f"{folder.root / part} does not have the classes of the train split: {strange}")
+    folder_names = folder.list_class_folders(part)
+    if folder_names != classes:
+        strange = ", ".join(sorted(set(folder_names) ^ set(classes))[:5])
+        raise folder.error(f"{folder.root / part} does not have the classes of the train split: {strange}")
     rows = [
         (f"{part}/{name}/{file}", label)
         for label, name in enumerate(classes)
@@ -98,89 +104,102 @@ def class_tree(folder: Folder, part: str, classes: tuple[str, ...]) -> list[tupl
     return sorted(rows, key=lambda row: PurePosixPath(row[0]).name)
 
 
-def _from_tree(folder: Folder, lists: Folder) -> Source:
+def _from_tree(folder: DatasetFolder, lists: DatasetFolder) -> SourceDataset:
     """Read ImageNet from folders that contain the single images.
 
     If the validation images are not in a separate folder for each class, their classes are read from the files in
     `lists`.
     """
-    classes = folder.class_folders("train")
+    classes = folder.list_class_folders("train")
     if not (folder.root / "val").is_dir():
-        raise folder.wrong(f"the folder {folder.root / 'val'} is missing")
+        raise folder.error(f"the folder {folder.root / 'val'} is missing")
     flat = sorted(file for file in os.listdir(folder.root / "val") if file.endswith(".JPEG"))
     if flat:
-        test = [(f"val/{file}", label) for file, label in zip(flat, _truth(lists, flat, classes), strict=True)]
+        test = [
+            (f"val/{file}", label) for file, label in zip(flat, _validation_labels(lists, flat, classes), strict=True)
+        ]
     else:
-        test = class_tree(folder, "val", classes)
-    listing = joined({"train": class_tree(folder, "train", classes), "test": test})
+        test = list_class_images(folder, "val", classes)
+    listing = concatenate_splits({"train": list_class_images(folder, "train", classes), "test": test})
     names = [PurePosixPath(path).name for path in listing.names]
-    return replace(folder.source(listing, classes, _splits(folder.facts, names, listing.splits)), names=names)
+    return replace(
+        folder.to_source_dataset(listing, classes, _hold_out_valid(folder.facts, names, listing.splits)), names=names
+    )
 
 
-def _from_tars(folder: Folder) -> Source:
+def _from_tars(folder: DatasetFolder) -> SourceDataset:
     """Read ImageNet from the original archives.
 
     The archive of the training images contains an archive for each class.
     """
-    archives = {split: Archive(folder.root / file) for split, file in TARS.items() if (folder.root / file).is_file()}
+    archives = {
+        split: TarReader(folder.root / file) for split, file in TAR_FILES.items() if (folder.root / file).is_file()
+    }
     if "test" not in archives:
-        raise folder.wrong(f"{folder.root / TARS['test']} is missing")
-    inner = sorted(members(archives["train"].path))
-    classes = tuple(PurePosixPath(one.name).stem for one in inner)
+        raise folder.error(f"{folder.root / TAR_FILES['test']} is missing")
+    inner = sorted(list_members(archives["train"].path))
+    classes = tuple(PurePosixPath(archive.name).stem for archive in inner)
     # the inner archives contain more than a million files, whose headers are read in several threads
-    held = parallel_map(lambda one: members(archives["train"].path, one.start), inner)
+    held = parallel_map(lambda archive: list_members(archives["train"].path, archive.start), inner)
     train = sorted((member, label) for label, images in enumerate(held) for member in images)
-    test = sorted(members(archives["test"].path))
-    truth = _truth(folder, [member.name for member in test], classes)
+    test = sorted(list_members(archives["test"].path))
+    truth = _validation_labels(folder, [member.name for member in test], classes)
     tests = [(member.name, label) for member, label in zip(test, truth, strict=True)]
-    listing = joined({"train": [(member.name, label) for member, label in train], "test": tests})
-    splits = _splits(folder.facts, listing.names, listing.splits)
+    listing = concatenate_splits({"train": [(member.name, label) for member, label in train], "test": tests})
+    splits = _hold_out_valid(folder.facts, listing.names, listing.splits)
     folder.check_counts(len(classes), splits)
     places = [("train", member) for member, _ in train] + [("test", member) for member in test]
-    return Source(
+    return SourceDataset(
         listing.names,
         listing.labels,
         classes,
         splits,
-        image=lambda number: archives[places[number][0]].content(places[number][1]),
-        quickest=np.array(sorted(range(len(places)), key=lambda number: (places[number][0], places[number][1].start))),
+        image=lambda number: archives[places[number][0]].read(places[number][1]),
+        read_order=np.array(
+            sorted(range(len(places)), key=lambda number: (places[number][0], places[number][1].start))
+        ),
     )
 
 
-def _truth(folder: Folder, files: Sequence[str], classes: tuple[str, ...]) -> list[int]:
+def _validation_labels(folder: DatasetFolder, files: Sequence[str], classes: tuple[str, ...]) -> list[int]:
     """Return the classes of the sorted validation images `files`, from Kaggle's list or from the official one."""
-    if (folder.root / KAGGLE_TRUTH).is_file():
-        told = dict(folder.listed(KAGGLE_TRUTH, classes, _solution, header=1))
-        if sorted(f"{name}.JPEG" for name in told) != list(files):
-            raise folder.wrong(f"{folder.root / KAGGLE_TRUTH} does not list the {len(files)} images in val")
-        return [told[PurePosixPath(file).stem] for file in files]
-    located(folder.root, DEVKIT, (f"{DEVKIT}.tar.gz",), WHERE)
-    wnids = {int(row["ILSVRC2012_ID"]): str(row["WNID"]) for row in folder.matlab(f"{DEVKIT}/data/meta.mat", "synsets")}
+    if (folder.root / KAGGLE_LABELS_FILE).is_file():
+        label_by_image = dict(folder.read_labelled_images(KAGGLE_LABELS_FILE, classes, _parse_kaggle_line, header=1))
+        if sorted(f"{name}.JPEG" for name in label_by_image) != list(files):
+            raise folder.error(f"{folder.root / KAGGLE_LABELS_FILE} does not list the {len(files)} images in val")
+        return [label_by_image[PurePosixPath(file).stem] for file in files]
+    find_or_unpack(folder.root, DEVKIT, (f"{DEVKIT}.tar.gz",), WHERE)
+    wnids = {
+        int(row["ILSVRC2012_ID"]): str(row["WNID"])
+        for row in folder.read_matlab_variable(f"{DEVKIT}/data/meta.mat", "synsets")
+    }
     labels = {str(number): classes.index(wnid) for number, wnid in wnids.items() if wnid in classes}
     truth = f"{DEVKIT}/data/ILSVRC2012_validation_ground_truth.txt"
-    lines = folder.lines(truth)
+    lines = folder.read_lines(truth)
     if len(lines) != len(files):
-        raise folder.wrong(f"there are {len(files)} validation images, but {truth} has the classes of {len(lines)}")
+        raise folder.error(f"there are {len(files)} validation images, but {truth} has the classes of {len(lines)}")
     for place, line in lines:
         if line not in labels:
-            raise folder.wrong(f"{folder.root / truth}, line {place}: {line!r} is not a class number")
+            raise folder.error(f"{folder.root / truth}, line {place}: {line!r} is not a class number")
     return [labels[line] for _, line in lines]
 
 
-def _solution(line: str) -> tuple[str, str]:
+def _parse_kaggle_line(line: str) -> tuple[str, str]:
     """Return the image and its class from a line such as `ILSVRC2012_val_00048981,n03995372 85 1 499 272`."""
-    image, _, told = line.partition(",")
-    return image, told.split()[0]
+    image, _, boxes = line.partition(",")
+    return image, boxes.split()[0]
 
 
-def _from_parquet(folder: Folder) -> Source:
-    from harness.data.raw_files.parquet import Shards  # noqa: PLC0415 - pyarrow is slow to import
+def _from_parquet(folder: DatasetFolder) -> SourceDataset:
+    from harness.data.raw_files.parquet import ParquetDataset  # noqa: PLC0415 - pyarrow is slow to import
 
-    shards = Shards(folder, PARQUET)
+    shards = ParquetDataset(folder, PARQUET_PATTERNS)
     parsed = [_NAME.fullmatch(PurePosixPath(path).name) for path in shards.paths]
     unknown = next((row for row, match in enumerate(parsed) if match is None), None)
     if unknown is not None:
-        raise folder.wrong(f"{shards.place(unknown)}: {shards.paths[unknown]!r} is not the name of an ImageNet image")
+        raise folder.error(
+            f"{shards.describe_row(unknown)}: {shards.paths[unknown]!r} is not the name of an ImageNet image"
+        )
     matches = [match for match in parsed if match]
     classes = tuple(sorted({match[2] for match in matches if match[2]}))
     rows = np.concatenate(
@@ -188,36 +207,38 @@ def _from_parquet(folder: Folder) -> Source:
     )
     names = [f"{matches[row][1]}.JPEG" for row in rows]
     # `shards.splits` is still valid, because the images were sorted only within each split
-    splits = _splits(folder.facts, names, shards.splits)
+    splits = _hold_out_valid(folder.facts, names, shards.splits)
     folder.check_counts(len(classes), splits)
     for row, (match, label) in enumerate(zip(matches, shards.labels, strict=True)):
         wnid = match[2] or match[3]
         if wnid and classes[label] != wnid:
-            raise folder.wrong(f"{shards.place(row)}: the label {label} is {classes[label]}, but the name has {wnid}")
-    return Source(
+            raise folder.error(
+                f"{shards.describe_row(row)}: the label {label} is {classes[label]}, but the name has {wnid}"
+            )
+    return SourceDataset(
         names,
         shards.labels[rows],
         classes,
         splits,
-        image=lambda number: shards.bytes(int(rows[number])),
+        image=lambda number: shards.read_image(int(rows[number])),
         # reading images in the order of the rows is fastest, because each read loads a whole row group
-        quickest=np.argsort(rows),
+        read_order=np.argsort(rows),
     )
 
 
-def _splits(facts: Facts, names: list[str], owners: dict[str, Numbers]) -> dict[str, Numbers]:
-    train, valid = last_by_md5(names, owners["train"], facts.valid_images, "train")
-    return {"train": train, "valid": valid, "test": owners["test"]}
+def _hold_out_valid(facts: Facts, names: list[str], official_splits: dict[str, Numbers]) -> dict[str, Numbers]:
+    train, valid = hold_out_last_by_md5(names, official_splits["train"], facts.valid_images, "train")
+    return {"train": train, "valid": valid, "test": official_splits["test"]}
 
 
-def _generated(facts: Facts) -> Iterator[tuple[str, str, str, bytes]]:
+def _stand_in_images(facts: Facts) -> Iterator[tuple[str, str, str, bytes]]:
     """Yield the split, class, file name and content of each image in the generated dataset.
 
     Consecutive images differ in class.
     """
     tests = 0
-    for label, number, split in sorted(samples(facts), key=lambda sample: sample[1]):
-        wnid = WNIDS[label]
+    for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
+        wnid = STAND_IN_WNIDS[label]
         tests += split == "test"
         name = f"ILSVRC2012_val_{tests:08d}" if split == "test" else f"{wnid}_{10026 + 7 * number}"
-        yield split, wnid, f"{name}.JPEG", jpeg(picture(label, number))
+        yield split, wnid, f"{name}.JPEG", encode_jpeg(generate_picture(label, number))

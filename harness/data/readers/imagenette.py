@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.readers.imagenet import WNIDS, class_tree
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.readers.imagenet import STAND_IN_WNIDS, list_class_images
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
@@ -22,18 +22,18 @@ WHERE = "fast.ai's Imagenette page (https://github.com/fastai/imagenette)"
 FOLDER_NAMES = ("imagenette2", "imagenette2-320", "imagenette2-160")
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     held = [name for name in FOLDER_NAMES if (source / name).is_dir() or (source / f"{name}.tgz").is_file()]
     name = held[0] if held else (source.name if source.name in FOLDER_NAMES else FOLDER_NAMES[0])
-    folder = Folder(located(source, name, (f"{name}.tgz",), WHERE), facts, WHERE)
-    classes = folder.class_folders("train")
-    listing = joined(
-        {split: class_tree(folder, part, classes) for split, part in (("train", "train"), ("test", "val"))}
+    folder = DatasetFolder(find_or_unpack(source, name, (f"{name}.tgz",), WHERE), facts, WHERE)
+    classes = folder.list_class_folders("train")
+    listing = concatenate_splits(
+        {split: list_class_images(folder, part, classes) for split, part in (("train", "train"), ("test", "val"))}
     )
     per_class = facts.valid_images // facts.classes
     train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "imagenette")
-    return folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
+    return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -41,6 +41,9 @@ def write_stand_in(target: Path, facts: Facts) -> None:
 
     All files are named as in ImageNet's train split.
     """
-    for label, number, split in samples(facts):
+    for label, number, split in stand_in_samples(facts):
         part = "val" if split == "test" else "train"
-        put(target / f"imagenette2/{part}/{WNIDS[label]}/{WNIDS[label]}_{number}.JPEG", jpeg(picture(label, number)))
+        write_file(
+            target / f"imagenette2/{part}/{STAND_IN_WNIDS[label]}/{STAND_IN_WNIDS[label]}_{number}.JPEG",
+            encode_jpeg(generate_picture(label, number)),
+        )

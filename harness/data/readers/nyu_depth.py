@@ -17,11 +17,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.core.errors import DataError
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.hdf5 import array_of, check_size
-from harness.data.raw_files.synthetic import picture, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.hdf5 import check_array_size, open_array
+from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import Facts
@@ -31,13 +31,15 @@ LAYOUT = "nyudepthv2/train/<scene>/*.h5 and nyudepthv2/val/official/*.h5"
 WHERE = "the h5 archive nyudepthv2.tar.gz of MIT's FastDepth (http://datasets.lids.mit.edu/nyudepthv2/)"
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
-    folder = Folder(located(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE), facts, WHERE)
-    listing = joined({"train": _frames(folder, "train"), "test": _frames(folder, "val")})
+    folder = DatasetFolder(find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE), facts, WHERE)
+    listing = concatenate_splits({"train": _list_frames(folder, "train"), "test": _list_frames(folder, "val")})
     train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "nyu-depth")
-    found = folder.source(listing, (), {"train": train, "valid": valid, "test": listing.splits["test"]})
-    return replace(found, image=partial(_image, folder, listing.names), target=partial(_target, folder, listing.names))
+    dataset = folder.to_source_dataset(listing, (), {"train": train, "valid": valid, "test": listing.splits["test"]})
+    return replace(
+        dataset, image=partial(_read_image, folder, listing.names), target=partial(_read_depth, folder, listing.names)
+    )
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -48,8 +50,8 @@ def write_stand_in(target: Path, facts: Facts) -> None:
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
 
     scenes = ("basement_0001a", "office_0003")
-    for label, number, split in samples(facts):
-        pixels = picture(label, number)
+    for label, number, split in stand_in_samples(facts):
+        pixels = generate_picture(label, number)
         depth = (1 + 8 * (1 - pixels.mean(axis=2) / 255)).astype(np.float32)
         scene = "val/official" if split == "test" else f"train/{scenes[number % len(scenes)]}"
         path = target / f"nyudepthv2/{scene}/{number + 1:05d}.h5"
@@ -59,11 +61,11 @@ def write_stand_in(target: Path, facts: Facts) -> None:
             file["depth"] = depth
 
 
-def _frames(folder: Folder, part: str) -> list[tuple[str, int]]:
+def _list_frames(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
     """Return all images in the folder `part`, each with the class number -1, because these images have no classes."""
     root = folder.root / part
     if not root.is_dir():
-        raise folder.wrong(f"the folder {root} is missing")
+        raise folder.error(f"the folder {root} is missing")
     scenes = sorted(scene.name for scene in os.scandir(root) if scene.is_dir())
     return [
         (f"{part}/{scene}/{file}", -1)
@@ -73,27 +75,27 @@ def _frames(folder: Folder, part: str) -> list[tuple[str, int]]:
     ]
 
 
-def _image(folder: Folder, names: Sequence[str], number: int) -> NDArray[np.uint8]:
-    rgb = _values(folder, names[number], "rgb")
+def _read_image(folder: DatasetFolder, names: Sequence[str], number: int) -> NDArray[np.uint8]:
+    rgb = _read_array(folder, names[number], "rgb")
     if rgb.ndim != 3 or rgb.shape[0] != 3 or rgb.dtype != np.uint8:
         raise DataError(f"rgb in {folder.root / names[number]} is {rgb.dtype} {rgb.shape}, not uint8 (3, ., .)")
     return np.ascontiguousarray(rgb.transpose(1, 2, 0))
 
 
-def _target(folder: Folder, names: Sequence[str], number: int) -> bytes:
-    depth = _values(folder, names[number], "depth")
+def _read_depth(folder: DatasetFolder, names: Sequence[str], number: int) -> bytes:
+    depth = _read_array(folder, names[number], "depth")
     if depth.ndim != 2 or depth.dtype.kind != "f":  # depths stored as whole numbers would be in millimetres
         raise DataError(f"depth in {folder.root / names[number]} is {depth.dtype} {depth.shape}, not float (., .)")
     return encode_depth(depth.astype(np.float32))
 
 
-def _values(folder: Folder, name: str, field: str) -> NDArray[Any]:
+def _read_array(folder: DatasetFolder, name: str, field: str) -> NDArray[Any]:
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
 
     try:
         with h5py.File(folder.root / name) as file:
-            found = array_of(file, field)
-            check_size(found)
-            return np.asarray(found)
+            array = open_array(file, field)
+            check_array_size(array)
+            return np.asarray(array)
     except (OSError, KeyError, ValueError, RuntimeError) as error:
         raise DataError(f"{field} in {folder.root / name} cannot be read ({error})") from error

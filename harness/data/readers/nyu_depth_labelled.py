@@ -16,10 +16,10 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.raw_files.folders import Folder, Numbers
-from harness.data.raw_files.hdf5 import array_of, check_size
-from harness.data.raw_files.synthetic import picture, samples
-from harness.data.storage.source import SPLITS, Source
+from harness.data.raw_files.folders import DatasetFolder, Numbers
+from harness.data.raw_files.hdf5 import check_array_size, open_array
+from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
+from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import Facts
@@ -30,23 +30,28 @@ WHERE = (
     "the owners' page (https://cs.nyu.edu/~fergus/datasets/nyu_depth_v2.html), "
     "and splits.mat from http://horatio.cs.nyu.edu/mit/silberman/indoor_seg_sup/splits.mat"
 )
-FRAMES, LISTS = "nyu_depth_v2_labeled.mat", "splits.mat"
-PARTS = ("trainNdxs", "testNdxs")
-HEIGHT, WIDTH = 60, 80  # size in pixels of the images that `write_stand_in` generates, an eighth of the real size
-HEADER = 512  # number of bytes before the HDF5 content; they identify the file as a MATLAB file
+FRAMES_FILE, SPLITS_FILE = "nyu_depth_v2_labeled.mat", "splits.mat"
+SPLIT_VARIABLES = ("trainNdxs", "testNdxs")
+STAND_IN_HEIGHT, STAND_IN_WIDTH = (
+    60,
+    80,
+)  # size in pixels of the images that `write_stand_in` generates, an eighth of the real size
+HEADER_BYTES = 512  # number of bytes before the HDF5 content; they identify the file as a MATLAB file
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
-    folder = Folder(source, facts, WHERE)
+    folder = DatasetFolder(source, facts, WHERE)
     count = sum(facts.images(split) for split in SPLITS)
     _check_shapes(folder, count)
-    names = [f"{FRAMES}/{number:04d}" for number in range(1, count + 1)]
-    listed, test = _lists(folder, count)
+    names = [f"{FRAMES_FILE}/{number:04d}" for number in range(1, count + 1)]
+    listed, test = _read_splits(folder, count)
     train, valid = hold_out_random(names, listed, facts.valid_images, "nyu-depth-labelled")
     splits = {"train": train, "valid": valid, "test": test}
     folder.check_splits(splits)
-    return Source(names, np.full(count, -1), (), splits, partial(_read_image, folder), partial(_read_depth, folder))
+    return SourceDataset(
+        names, np.full(count, -1), (), splits, partial(_read_image, folder), partial(_read_depth, folder)
+    )
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
@@ -57,67 +62,71 @@ def write_stand_in(target: Path, facts: Facts) -> None:
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
     from scipy.io import savemat  # noqa: PLC0415 - slow to import
 
-    rows = sorted(samples(facts), key=lambda sample: sample[1] % 4)
-    pixels = np.stack([picture(label, number, side=90)[:HEIGHT, :WIDTH] for label, number, _ in rows])
+    rows = sorted(stand_in_samples(facts), key=lambda sample: sample[1] % 4)
+    pixels = np.stack(
+        [generate_picture(label, number, side=90)[:STAND_IN_HEIGHT, :STAND_IN_WIDTH] for label, number, _ in rows]
+    )
     depths = (1 + 8 * (1 - pixels.mean(axis=3) / 255)).astype(np.float32)
-    with h5py.File(target / FRAMES, "w", userblock_size=HEADER) as file:
+    with h5py.File(target / FRAMES_FILE, "w", userblock_size=HEADER_BYTES) as file:
         file["images"] = pixels.transpose(0, 3, 2, 1)
         file["depths"] = depths.transpose(0, 2, 1)
-    with (target / FRAMES).open("r+b") as raw:
+    with (target / FRAMES_FILE).open("r+b") as raw:
         raw.write(b"MATLAB 7.3 MAT-file".ljust(124) + b"\x00\x02IM")
     tested = np.array([split == "test" for *_, split in rows])
     lists = (np.flatnonzero(part)[:, None] + 1.0 for part in (~tested, tested))
-    savemat(target / LISTS, dict(zip(PARTS, lists, strict=True)))
+    savemat(target / SPLITS_FILE, dict(zip(SPLIT_VARIABLES, lists, strict=True)))
 
 
-def _check_shapes(folder: Folder, count: int) -> None:
+def _check_shapes(folder: DatasetFolder, count: int) -> None:
     """Raise DataError if the file does not contain `count` images and the depths of each."""
-    with _opened(folder) as file:
-        size = array_of(file, "images").shape[-2:]
+    with _open_frames(folder) as file:
+        size = open_array(file, "images").shape[-2:]
         for field, kind, shape in (("images", "uint8", (count, 3, *size)), ("depths", "float32", (count, *size))):
-            found = array_of(file, field)
-            check_size(found, count)
-            if (found.dtype, found.shape) != (kind, shape):
-                path = folder.root / FRAMES
-                raise folder.wrong(f"{field} in {path} is {found.dtype} {found.shape}, not {kind} {shape}")
+            array = open_array(file, field)
+            check_array_size(array, count)
+            if (array.dtype, array.shape) != (kind, shape):
+                path = folder.root / FRAMES_FILE
+                raise folder.error(f"{field} in {path} is {array.dtype} {array.shape}, not {kind} {shape}")
 
 
-def _lists(folder: Folder, count: int) -> tuple[Numbers, Numbers]:
+def _read_splits(folder: DatasetFolder, count: int) -> tuple[Numbers, Numbers]:
     """Return the indices of the training and test images; raise DataError if one is invalid or listed twice."""
-    train, test = (np.sort(folder.matlab(LISTS, part).astype(np.int64)) - 1 for part in PARTS)
-    found, times = np.unique(np.concatenate([train, test]), return_counts=True)
-    path = folder.root / LISTS
-    strange, twice = found[(found < 0) | (found >= count)], found[times > 1]
+    train, test = (
+        np.sort(folder.read_matlab_variable(SPLITS_FILE, part).astype(np.int64)) - 1 for part in SPLIT_VARIABLES
+    )
+    frames, times = np.unique(np.concatenate([train, test]), return_counts=True)
+    path = folder.root / SPLITS_FILE
+    strange, twice = frames[(frames < 0) | (frames >= count)], frames[times > 1]
     if strange.size:
-        raise folder.wrong(f"{path} lists frame {strange[0] + 1}; the frames are 1 to {count}")
+        raise folder.error(f"{path} lists frame {strange[0] + 1}; the frames are 1 to {count}")
     if twice.size:
-        raise folder.wrong(f"{path} lists frame {twice[0] + 1} more than once")
+        raise folder.error(f"{path} lists frame {twice[0] + 1} more than once")
     return train, test
 
 
-def _read_image(folder: Folder, number: int) -> NDArray[np.uint8]:
-    return np.ascontiguousarray(_frame(folder, "images", number).transpose(2, 1, 0))
+def _read_image(folder: DatasetFolder, number: int) -> NDArray[np.uint8]:
+    return np.ascontiguousarray(_read_frame(folder, "images", number).transpose(2, 1, 0))
 
 
-def _read_depth(folder: Folder, number: int) -> bytes:
-    return encode_depth(_frame(folder, "depths", number).transpose())
+def _read_depth(folder: DatasetFolder, number: int) -> bytes:
+    return encode_depth(_read_frame(folder, "depths", number).transpose())
 
 
-def _frame(folder: Folder, field: str, number: int) -> NDArray[Any]:
-    with _opened(folder) as file:
-        return np.asarray(array_of(file, field)[number])
+def _read_frame(folder: DatasetFolder, field: str, number: int) -> NDArray[Any]:
+    with _open_frames(folder) as file:
+        return np.asarray(open_array(file, field)[number])
 
 
 @contextmanager
-def _opened(folder: Folder) -> Iterator[Any]:
+def _open_frames(folder: DatasetFolder) -> Iterator[Any]:
     """Open the file of images for reading; if it cannot be read, raise DataError."""
     import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
 
-    path = folder.root / FRAMES
+    path = folder.root / FRAMES_FILE
     if not path.is_file():
-        raise folder.wrong(f"{path} is missing")
+        raise folder.error(f"{path} is missing")
     try:
         with h5py.File(path) as file:
             yield file
     except (OSError, KeyError, ValueError, RuntimeError) as error:
-        raise folder.wrong(f"{path} cannot be read ({error})") from error
+        raise folder.error(f"{path} cannot be read ({error})") from error

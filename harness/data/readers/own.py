@@ -20,21 +20,21 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.folders import read_bytes
-from harness.data.storage.source import SPLITS, Source
+from harness.data.raw_files.folders import read_image_file
+from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import CONTENT, Facts
 
 # the names of folders and files that contain a split
-PARTS = {"train": "train", "val": "valid", "valid": "valid", "validation": "valid", "test": "test"}
-SUFFIXES = (".jpg", ".jpeg", ".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm")
+SPLIT_BY_FOLDER_NAME = {"train": "train", "val": "valid", "valid": "valid", "validation": "valid", "test": "test"}
+IMAGE_SUFFIXES = (".jpg", ".jpeg", ".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm")
 LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>"
-MOST = 2_000_000  # the largest number of images in a dataset, because their names are kept in memory
+MAX_IMAGES = 2_000_000  # the largest number of images in a dataset, because their names are kept in memory
 # If the hash of an image file has one of these remainders modulo 10, the image is taken for a missing split.
-TAKEN = {0: "test", 1: "valid"}
+SPLIT_BY_REMAINDER = {0: "test", 1: "valid"}
 
 
 @dataclass(frozen=True)
-class _Found:
+class _OwnImages:
     """The images of a user, in the order in which they can be read fastest; `splits` has the split of each image."""
 
     names: list[str]
@@ -44,41 +44,41 @@ class _Found:
     image: Callable[[int], bytes]
 
 
-def read_own(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[Source, Facts]:
+def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[SourceDataset, Facts]:
     """Return the images in a folder or in parquet files, and the properties of the dataset that they form.
 
     Training images that are also in another split are left out.
     """
-    found = _in_folder(images) if isinstance(images, Path) else _in_parquet(images)
-    if len(found.classes) < 2:
-        problem = f"has only the class {found.classes[0]!r}" if found.classes else "contains no images"
-        raise DataError(f"{_shown(images)} {problem}", LAYOUT)
-    strange = next((name for name in found.names if not name.isprintable()), None)
+    listing = _list_folder(images) if isinstance(images, Path) else _list_parquet(images)
+    if len(listing.classes) < 2:
+        problem = f"has only the class {listing.classes[0]!r}" if listing.classes else "contains no images"
+        raise DataError(f"{_describe_input(images)} {problem}", LAYOUT)
+    strange = next((name for name in listing.names if not name.isprintable()), None)
     if strange is not None:
         raise DataError(f"the file name {strange!r} contains characters that cannot be printed", "rename this file")
-    say(f"reading {len(found.names)} images")
-    digests = list(parallel_map(partial(_digest, found), range(len(found.names))))
-    parts = _completed(found.splits, digests, say)
-    kept = _without_copies(found.names, parts, digests, say)
-    kept.sort(key=lambda number: (digests[number], found.labels[number]))
-    labels = np.array([found.labels[number] for number in kept], dtype=np.int64)
-    of = np.array([parts[number] for number in kept])
-    splits = {split: np.flatnonzero(of == split) for split in SPLITS}
-    _check_splits(splits, labels, found.classes, say)
-    content = "\n".join(f"{digests[number]} {found.labels[number]} {parts[number]}" for number in kept)
-    identity = hashlib.sha256(f"{found.classes}\n{content}".encode()).hexdigest()[:16]
-    source = Source(
-        [found.names[number] for number in kept],
+    say(f"reading {len(listing.names)} images")
+    digests = list(parallel_map(partial(_hash_image, listing), range(len(listing.names))))
+    parts = _fill_missing_splits(listing.splits, digests, say)
+    kept = _without_copies(listing.names, parts, digests, say)
+    kept.sort(key=lambda number: (digests[number], listing.labels[number]))
+    labels = np.array([listing.labels[number] for number in kept], dtype=np.int64)
+    split_names = np.array([parts[number] for number in kept])
+    splits = {split: np.flatnonzero(split_names == split) for split in SPLITS}
+    _check_splits(splits, labels, listing.classes, say)
+    content = "\n".join(f"{digests[number]} {listing.labels[number]} {parts[number]}" for number in kept)
+    identity = hashlib.sha256(f"{listing.classes}\n{content}".encode()).hexdigest()[:16]
+    source = SourceDataset(
+        [listing.names[number] for number in kept],
         labels,
-        found.classes,
+        listing.classes,
         splits,
-        image=lambda number: found.image(kept[number]),
-        quickest=np.argsort(kept),
+        image=lambda number: listing.image(kept[number]),
+        read_order=np.argsort(kept),
         digests=[digests[number] for number in kept],
     )
     return source, Facts(
         version=1,
-        classes=len(found.classes),
+        classes=len(listing.classes),
         train_images=len(splits["train"]),
         valid_images=len(splits["valid"]),
         test_images=len(splits["test"]),
@@ -86,78 +86,89 @@ def read_own(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[
     )
 
 
-def _in_folder(root: Path) -> _Found:
+def _list_folder(root: Path) -> _OwnImages:
     try:
-        folders = {one.name: one for one in _folders(root)}
+        folders = {subfolder.name: subfolder for subfolder in _subfolders(root)}
         # `train` can also be a class, such as a class of vehicles
-        split = folders.keys() <= PARTS.keys() or any(_folders(folders[name]) for name in PARTS if name in folders)
-        if split and (others := folders.keys() - PARTS):
+        split = folders.keys() <= SPLIT_BY_FOLDER_NAME.keys() or any(
+            _subfolders(folders[name]) for name in SPLIT_BY_FOLDER_NAME if name in folders
+        )
+        if split and (others := folders.keys() - SPLIT_BY_FOLDER_NAME):
             problem = f"{root} has the folder {min(others)} beside folders of splits"
-            raise DataError(problem, f"remove it, or rename it to one of {', '.join(PARTS)}")
-        tops = [(PARTS[name], folder) for name, folder in folders.items()] if split else [("train", root)]
-        rows = [(part, one.name, file) for part, top in tops for one in _folders(top) for file in _images(one)]
+            raise DataError(problem, f"remove it, or rename it to one of {', '.join(SPLIT_BY_FOLDER_NAME)}")
+        tops = (
+            [(SPLIT_BY_FOLDER_NAME[name], folder) for name, folder in folders.items()] if split else [("train", root)]
+        )
+        rows = [
+            (part, subfolder.name, file)
+            for part, top in tops
+            for subfolder in _subfolders(top)
+            for file in _image_files(subfolder)
+        ]
     except OSError as error:
         raise DataError(f"{error.filename} cannot be read ({error.strerror})") from error
     classes = tuple(sorted({name for _, name, _ in rows}))
     numbers = {name: number for number, name in enumerate(classes)}
     names = [str(file.relative_to(root)) for _, _, file in rows]
     labels = [numbers[name] for _, name, _ in rows]
-    return _Found(names, labels, classes, [part for part, _, _ in rows], partial(read_bytes, root, names))
+    return _OwnImages(names, labels, classes, [part for part, _, _ in rows], partial(read_image_file, root, names))
 
 
-def _folders(path: Path) -> list[Path]:
-    return sorted(one for one in path.iterdir() if one.is_dir() and not one.name.startswith("."))
+def _subfolders(path: Path) -> list[Path]:
+    return sorted(child for child in path.iterdir() if child.is_dir() and not child.name.startswith("."))
 
 
-def _images(folder: Path) -> list[Path]:
+def _image_files(folder: Path) -> list[Path]:
     """Return the images of a class; raise DataError if there are none, as in a folder of a split named `Training`."""
-    found = sorted(one for one in folder.iterdir() if one.suffix.lower() in SUFFIXES and not one.name.startswith("."))
-    if not found:
+    files = sorted(
+        file for file in folder.iterdir() if file.suffix.lower() in IMAGE_SUFFIXES and not file.name.startswith(".")
+    )
+    if not files:
         raise DataError(f"{folder} contains no images", LAYOUT)
-    return found
+    return files
 
 
-def _in_parquet(patterns: Sequence[str]) -> _Found:
-    from harness.data.raw_files.parquet import Rows  # noqa: PLC0415 - pyarrow is slow to import
+def _list_parquet(patterns: Sequence[str]) -> _OwnImages:
+    from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
     files = sorted({Path(file) for pattern in patterns for file in glob(pattern, recursive=True)})
     if not files:
-        raise DataError(f"there is no file {_shown(patterns)}")
-    rows = Rows(files, MOST, DataError)
-    told: list[Any] = [label for column in rows.columns for label in column.to_pylist()]
-    unlabelled = next((row for row, label in enumerate(told) if label is None or label == -1), None)
+        raise DataError(f"there is no file {_describe_input(patterns)}")
+    rows = ParquetImages(files, MAX_IMAGES, DataError)
+    labels: list[Any] = [label for column in rows.columns for label in column.to_pylist()]
+    unlabelled = next((row for row, label in enumerate(labels) if label is None or label == -1), None)
     if unlabelled is not None:
-        raise DataError(f"{rows.place(unlabelled)}: the image has no label", "leave out files without labels")
-    if len(kinds := {type(label) for label in told}) > 1 or not kinds <= {int, str, bool}:
-        raise DataError(f"{_shown(patterns)}: each label must be a whole number, or each label a text")
-    values = {value: number for number, value in enumerate(sorted(set(told)))}
+        raise DataError(f"{rows.describe_row(unlabelled)}: the image has no label", "leave out files without labels")
+    if len(kinds := {type(label) for label in labels}) > 1 or not kinds <= {int, str, bool}:
+        raise DataError(f"{_describe_input(patterns)}: each label must be a whole number, or each label a text")
+    values = {value: number for number, value in enumerate(sorted(set(labels)))}
     named = dict(enumerate(rows.class_names))
     places = [(file, row) for file, column in zip(files, rows.columns, strict=True) for row in range(len(column))]
-    return _Found(
+    return _OwnImages(
         [f"{file}/{row}" for file, row in places],
-        [values[label] for label in told],
+        [values[label] for label in labels],
         tuple(str(named.get(value, value)) for value in values),
-        [_part(file) for file, _ in places],
-        rows.bytes,
+        [_split_of_file(file) for file, _ in places],
+        rows.read_image,
     )
 
 
-def _part(file: Path) -> str:
+def _split_of_file(file: Path) -> str:
     """Return the split that a file such as `test-00000-of-00001.parquet` or `test/0000.parquet` contains."""
     word = re.split(r"[^a-z]", file.name)[0]
-    return PARTS.get(word) or PARTS.get(file.parent.name, "train")
+    return SPLIT_BY_FOLDER_NAME.get(word) or SPLIT_BY_FOLDER_NAME.get(file.parent.name, "train")
 
 
-def _digest(found: _Found, number: int) -> str:
+def _hash_image(listing: _OwnImages, number: int) -> str:
     try:
-        return hashlib.sha256(found.image(number)).hexdigest()
+        return hashlib.sha256(listing.image(number)).hexdigest()
     except DataError:  # the image is reported, or left out, when it is prepared
         return hashlib.sha256().hexdigest()
 
 
-def _completed(splits: Sequence[str], digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
+def _fill_missing_splits(splits: Sequence[str], digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
     """Return the split of each image, after taking training images for the splits that the user does not provide."""
-    missing = {remainder: split for remainder, split in TAKEN.items() if split not in splits}
+    missing = {remainder: split for remainder, split in SPLIT_BY_REMAINDER.items() if split not in splits}
     for remainder, split in missing.items():
         say(f"no {split} images are given, so {split} gets the training images whose SHA-256 modulo 10 is {remainder}")
     return [
@@ -195,5 +206,5 @@ def _check_splits(
             say(f"the {split} split has no image of the class {classes[lacking[0]]!r}{more}")
 
 
-def _shown(images: Path | Sequence[str]) -> str:
+def _describe_input(images: Path | Sequence[str]) -> str:
     return str(images) if isinstance(images, Path) else " ".join(images)

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, home, joined
-from harness.data.raw_files.synthetic import jpeg, picture, png, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
@@ -23,37 +23,37 @@ STAND_IN_BREEDS = ("Abyssinian", "american_bulldog", "Egyptian_Mau", "Russian_Bl
 CAT_BREEDS = ("Abyssinian", "Egyptian_Mau", "Russian_Blue")
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
-    root = home(source, "oxford-iiit-pet")
+    root = dataset_root(source, "oxford-iiit-pet")
     for part in ("images", "annotations"):
-        located(root, part, (f"{part}.tar.gz",), WHERE)
-    folder = Folder(root, facts, WHERE)
+        find_or_unpack(root, part, (f"{part}.tar.gz",), WHERE)
+    folder = DatasetFolder(root, facts, WHERE)
     numbers = [str(number) for number in range(1, facts.classes + 1)]
-    listing = joined(
+    listing = concatenate_splits(
         {
-            "train": folder.listed("annotations/trainval.txt", numbers, _parse_line),
-            "test": folder.listed("annotations/test.txt", numbers, _parse_line),
+            "train": folder.read_labelled_images("annotations/trainval.txt", numbers, _parse_line),
+            "test": folder.read_labelled_images("annotations/test.txt", numbers, _parse_line),
         }
     )
     breeds = {label: _breed(name) for name, label in zip(listing.names, listing.labels.tolist(), strict=True)}
     per_class = facts.valid_images // facts.classes
     train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "pets")
     splits = {"train": train, "valid": valid, "test": listing.splits["test"]}
-    return folder.source(listing, tuple(breeds[label] for label in sorted(breeds)), splits)
+    return folder.to_source_dataset(listing, tuple(breeds[label] for label in sorted(breeds)), splits)
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset, in which the first image of each class is a PNG file whose name ends in .jpg."""
     root = target / "oxford-iiit-pet"
     lists: dict[str, list[str]] = {"trainval": [], "test": []}
-    for label, number, split in samples(facts):
-        image, pixels = f"{STAND_IN_BREEDS[label]}_{number + 1}", picture(label, number)
-        put(root / f"images/{image}.jpg", jpeg(pixels) if number else png(pixels))
+    for label, number, split in stand_in_samples(facts):
+        image, pixels = f"{STAND_IN_BREEDS[label]}_{number + 1}", generate_picture(label, number)
+        write_file(root / f"images/{image}.jpg", encode_jpeg(pixels) if number else encode_png(pixels))
         species = 1 if STAND_IN_BREEDS[label] in CAT_BREEDS else 2
         lists["test" if split == "test" else "trainval"].append(f"{image} {label + 1} {species} 1")
     for part, images in lists.items():
-        put(root / f"annotations/{part}.txt", "\n".join(images) + "\n")
+        write_file(root / f"annotations/{part}.txt", "\n".join(images) + "\n")
 
 
 def _parse_line(line: str) -> tuple[str, str]:

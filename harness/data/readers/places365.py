@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, home, joined
-from harness.data.raw_files.synthetic import jpeg, picture, put, samples
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import Facts
 
@@ -20,85 +20,87 @@ TITLE = "Places365-Standard"
 LAYOUT = "places365_train_standard.txt, places365_val.txt, categories_places365.txt, and the folders of images"
 WHERE = "the Places2 page of MIT (http://places2.csail.mit.edu/download.html), Places365-Standard"
 # the classes that `write_stand_in` generates
-CATEGORIES = ("/a/airfield", "/a/airplane_cabin", "/b/bank_vault", "/f/field/wild", "/z/zen_garden")
-LISTS = {"train": "places365_train_standard.txt", "test": "places365_val.txt"}
-SIZES = {"large": "train_large_places365standard.tar", "256": "train_256_places365standard.tar"}
+STAND_IN_CLASS_NAMES = ("/a/airfield", "/a/airplane_cabin", "/b/bank_vault", "/f/field/wild", "/z/zen_garden")
+SPLIT_FILES = {"train": "places365_train_standard.txt", "test": "places365_val.txt"}
+TRAIN_ARCHIVES = {"large": "train_large_places365standard.tar", "256": "train_256_places365standard.tar"}
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
-    root = home(source, "places365")
-    train_images, test_images = _images(root)
-    lists = Folder(_lists(root), facts, WHERE)
-    classes = _categories(lists)
+    root = dataset_root(source, "places365")
+    train_images, test_images = _find_image_folders(root)
+    lists = DatasetFolder(_find_list_folder(root), facts, WHERE)
+    classes = _read_class_names(lists)
     numbers = [str(number) for number in range(facts.classes)]
-    listing = joined({split: lists.listed(file, numbers, _image) for split, file in LISTS.items()})
-    owners = listing.splits
+    listing = concatenate_splits(
+        {split: lists.read_labelled_images(file, numbers, _parse_line) for split, file in SPLIT_FILES.items()}
+    )
+    official_splits = listing.splits
     per_class = facts.valid_images // facts.classes
-    train, valid = hold_out_balanced(listing.names, listing.labels, owners["train"], per_class, "places365")
-    folders = [train_images] * len(owners["train"]) + [test_images] * len(owners["test"])
+    train, valid = hold_out_balanced(listing.names, listing.labels, official_splits["train"], per_class, "places365")
+    folders = [train_images] * len(official_splits["train"]) + [test_images] * len(official_splits["test"])
     paths = [f"{folder}/{name}" for folder, name in zip(folders, listing.names, strict=True)]
-    splits = {"train": train, "valid": valid, "test": owners["test"]}
-    found = Folder(root, facts, WHERE).source(listing._replace(names=paths), classes, splits)
-    return replace(found, names=listing.names)
+    splits = {"train": train, "valid": valid, "test": official_splits["test"]}
+    dataset = DatasetFolder(root, facts, WHERE).to_source_dataset(listing._replace(names=paths), classes, splits)
+    return replace(dataset, names=listing.names)
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the same folders and file formats as the full-size version of Places365."""
-    lines: dict[str, list[str]] = {split: [] for split in LISTS}
-    for label, number, split in samples(facts):
+    lines: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}
+    for label, number, split in stand_in_samples(facts):
         part = "test" if split == "test" else "train"
         if part == "test":
             folder, image = "val_large", f"Places365_val_{len(lines[part]) + 1:08d}.jpg"
         else:
-            folder, image = "data_large_standard", f"{CATEGORIES[label]}/{number + 1:08d}.jpg"
-        put(target / f"places365/{folder}/{image.lstrip('/')}", jpeg(picture(label, number)))
+            folder, image = "data_large_standard", f"{STAND_IN_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
+        write_file(target / f"places365/{folder}/{image.lstrip('/')}", encode_jpeg(generate_picture(label, number)))
         lines[part].append(f"{image} {label}")
-    for part, file in LISTS.items():
-        put(target / "places365" / file, "\n".join(lines[part]) + "\n")
-    categories = "".join(f"{name} {number}\n" for number, name in enumerate(CATEGORIES))
-    put(target / "places365/categories_places365.txt", categories)
+    for part, file in SPLIT_FILES.items():
+        write_file(target / "places365" / file, "\n".join(lines[part]) + "\n")
+    categories = "".join(f"{name} {number}\n" for number, name in enumerate(STAND_IN_CLASS_NAMES))
+    write_file(target / "places365/categories_places365.txt", categories)
 
 
-def _images(root: Path) -> tuple[str, str]:
+def _find_image_folders(root: Path) -> tuple[str, str]:
     """Return the folders of the training and validation images, after unpacking them if necessary."""
     held = [
         size
-        for size, archive in SIZES.items()
-        if (root / archive).is_file() or any((root / name).is_dir() for name in _names(size))
+        for size, archive in TRAIN_ARCHIVES.items()
+        if (root / archive).is_file() or any((root / name).is_dir() for name in _train_folder_names(size))
     ]
     size = held[0] if held else "large"
-    unpacked, renamed = _names(size)
+    unpacked, renamed = _train_folder_names(size)
     train = renamed if (root / renamed).is_dir() else unpacked
-    located(root, train, (SIZES[size],), WHERE)
-    located(root, f"val_{size}", (f"val_{size}.tar",), WHERE)
+    find_or_unpack(root, train, (TRAIN_ARCHIVES[size],), WHERE)
+    find_or_unpack(root, f"val_{size}", (f"val_{size}.tar",), WHERE)
     return train, f"val_{size}"
 
 
-def _names(size: str) -> tuple[str, str]:
+def _train_folder_names(size: str) -> tuple[str, str]:
     """Return two names of the folder with the training images: the official archive's and torchvision's."""
     return f"data_{size}", f"data_{size}_standard"
 
 
-def _lists(root: Path) -> Path:
+def _find_list_folder(root: Path) -> Path:
     """Return the folder that contains the lists of images, after unpacking it from its own archive if necessary."""
     if (root / "categories_places365.txt").is_file():
         return root
-    return located(root, "filelist_places365-standard", ("filelist_places365-standard.tar",), WHERE)
+    return find_or_unpack(root, "filelist_places365-standard", ("filelist_places365-standard.tar",), WHERE)
 
 
-def _categories(lists: Folder) -> tuple[str, ...]:
+def _read_class_names(lists: DatasetFolder) -> tuple[str, ...]:
     """Return the names of the classes, after checking that the official list numbers them from 0."""
     file = "categories_places365.txt"
     names = []
-    for number, line in enumerate(lists.class_list(file)):
+    for number, line in enumerate(lists.read_class_list(file)):
         name, *rest = line.split()
         if rest != [str(number)]:
-            raise lists.wrong(f"{lists.root / file}: {line!r} is not class {number}")
+            raise lists.error(f"{lists.root / file}: {line!r} is not class {number}")
         names.append(name)
     return tuple(names)
 
 
-def _image(line: str) -> tuple[str, str]:
+def _parse_line(line: str) -> tuple[str, str]:
     image, label = line.split()
     return image.lstrip("/"), label

@@ -9,10 +9,10 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.raw_files.folders import Folder
-from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007, VOC_WHERE, open_voc2007, read_image_ids
-from harness.data.raw_files.voc_synthetic import write_2007
-from harness.data.storage.source import Source
+from harness.data.raw_files.folders import DatasetFolder
+from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007, read_image_ids
+from harness.data.raw_files.voc_synthetic import write_voc2007
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import (
     ABSENT,
     DIFFICULT,
@@ -27,34 +27,34 @@ WHERE = VOC_WHERE
 FLAGS = {"1": PRESENT, "0": DIFFICULT, "-1": ABSENT}
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return VOC 2007 with its three official splits; each image is labelled with all classes that it shows."""
     folder, listing = open_voc2007(source, facts)
     classes = CLASSES[: facts.classes]
-    flags = np.concatenate([_flags(folder, split, classes) for split in OFFICIAL_SPLITS.values()])
-    found = folder.source(listing, classes, listing.splits)
-    return replace(found, target=lambda number: encode_labels(flags[number]))
+    flags = np.concatenate([_read_flags(folder, split, classes) for split in OFFICIAL_SPLITS.values()])
+    dataset = folder.to_source_dataset(listing, classes, listing.splits)
+    return replace(dataset, target=lambda number: encode_labels(flags[number]))
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the layout of VOC 2007, with classes and boxes."""
-    write_2007(target / VOC2007, facts, CLASSES, OFFICIAL_SPLITS)
+    write_voc2007(target / VOC2007_FOLDER, facts, CLASSES, OFFICIAL_SPLITS)
 
 
-def _flags(folder: Folder, split: str, classes: Sequence[str]) -> NDArray[np.int8]:
+def _read_flags(folder: DatasetFolder, split: str, classes: Sequence[str]) -> NDArray[np.int8]:
     """Return which classes each image of a split shows, read from the official lists, one for each class."""
     images = read_image_ids(folder, f"ImageSets/Main/{split}.txt")
     columns = []
     for name in classes:
         file = f"ImageSets/Main/{name}_{split}.txt"
         flags = {}
-        for place, line in folder.lines(file):
+        for place, line in folder.read_lines(file):
             image, _, flag = line.partition(" ")
             if flag.strip() not in FLAGS:
-                raise folder.wrong(f"{folder.root / file}, line {place}: {line!r} is not an image name and 1, 0 or -1")
+                raise folder.error(f"{folder.root / file}, line {place}: {line!r} is not an image name and 1, 0 or -1")
             flags[image] = FLAGS[flag.strip()]
         absent = [image for image in images if image not in flags]
         if absent:
-            raise folder.wrong(f"{folder.root / file} lacks {len(absent)} images of the split, such as {absent[0]}")
+            raise folder.error(f"{folder.root / file} lacks {len(absent)} images of the split, such as {absent[0]}")
         columns.append([flags[image] for image in images])
     return np.array(columns, dtype=np.int8).T

@@ -12,47 +12,46 @@ import numpy as np
 
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import DataError
-from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007, VOC_WHERE, open_voc2007
-from harness.data.raw_files.voc_synthetic import write_2007
-from harness.data.storage.source import Source
-from harness.data.storage.targets import (
-    encode_boxes,
-)
+from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007
+from harness.data.raw_files.voc_synthetic import write_voc2007
+from harness.data.storage.source import SourceDataset
+from harness.data.storage.targets import encode_boxes
 from harness.specs.datasets import Facts
 
 TITLE = "PASCAL VOC 2007, boxes"
 LAYOUT = "VOCdevkit/VOC2007, or VOCtrainval_06-Nov-2007.tar and VOCtest_06-Nov-2007.tar"
 WHERE = VOC_WHERE
-ANNOTATION_BYTES = 1_000_000  # the largest allowed annotation file in bytes; the real files have a few thousand bytes
+# the largest allowed annotation file in bytes; the real files have a few thousand bytes
+MAX_ANNOTATION_BYTES = 1_000_000
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return VOC 2007 with its three official splits; each image is labelled with the boxes of its objects."""
     folder, listing = open_voc2007(source, facts)
     classes = CLASSES[: facts.classes]
-    found = folder.source(listing, classes, listing.splits)
+    dataset = folder.to_source_dataset(listing, classes, listing.splits)
     annotations = [f"Annotations/{Path(name).stem}.xml" for name in listing.names]
-    target = partial(_boxes, folder.root, annotations, classes)
-    return replace(found, target=target, target_file=annotations.__getitem__)
+    target = partial(_read_boxes, folder.root, annotations, classes)
+    return replace(dataset, target=target, target_file=annotations.__getitem__)
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the layout of VOC 2007."""
-    write_2007(target / VOC2007, facts, CLASSES, OFFICIAL_SPLITS)
+    write_voc2007(target / VOC2007_FOLDER, facts, CLASSES, OFFICIAL_SPLITS)
 
 
-def _boxes(root: Path, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:
+def _read_boxes(root: Path, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:
     path = root / files[number]
     try:
-        parser = ElementTree.XMLParser(target=_Plain())  # noqa: S314  # _Plain rejects entities
-        parser.feed(read_bounded(path, ANNOTATION_BYTES))
-        boxes = [_box(each, classes) for each in parser.close().findall("object")]
+        parser = ElementTree.XMLParser(target=_NoDoctypeBuilder())  # noqa: S314  # the builder rejects entities
+        parser.feed(read_bounded(path, MAX_ANNOTATION_BYTES))
+        boxes = [_parse_box(each, classes) for each in parser.close().findall("object")]
         return encode_boxes(np.array(boxes, dtype=np.int32))
     except (OSError, ElementTree.ParseError, ValueError, OverflowError) as error:
         raise DataError(f"{path} cannot be read ({error})") from error
 
 
-class _Plain(ElementTree.TreeBuilder):
+class _NoDoctypeBuilder(ElementTree.TreeBuilder):
     """An XML tree builder that rejects document types, because they can declare entities that expand without limit."""
 
     def doctype(self, name: str, _public: str | None, _system: str | None) -> None:
@@ -60,15 +59,15 @@ class _Plain(ElementTree.TreeBuilder):
         raise ValueError(f"it declares a document type {name!r}, which no annotation needs")
 
 
-def _box(each: ElementTree.Element, classes: Sequence[str]) -> list[int]:
+def _parse_box(element: ElementTree.Element, classes: Sequence[str]) -> list[int]:
     """Convert an annotated object to a row of numbers.
 
     In the annotations, pixels are numbered from 1, and a box includes its right and bottom pixels.
     """
-    name = each.findtext("name", "")
+    name = element.findtext("name", "")
     if name not in classes:
         raise ValueError(f"{name!r} is none of the {len(classes)} classes")
     left, top, right, bottom = (
-        round(float(each.findtext(f"bndbox/{side}", ""))) for side in ("xmin", "ymin", "xmax", "ymax")
+        round(float(element.findtext(f"bndbox/{side}", ""))) for side in ("xmin", "ymin", "xmax", "ymax")
     )
-    return [left - 1, top - 1, right, bottom, classes.index(name), int(each.findtext("difficult", "0"))]
+    return [left - 1, top - 1, right, bottom, classes.index(name), int(element.findtext("difficult", "0"))]

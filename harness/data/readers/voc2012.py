@@ -1,8 +1,8 @@
 """Read PASCAL VOC 2012 (Everingham et al.) for segmentation, with the additional masks of the SBD.
 
-The Semantic Boundaries Dataset (SBD, Hariharan et al., 2011) provides masks for 11355 images of VOC. The 10582 training
-images known as train_aug are the official train split and all images with SBD masks, without the official validation
-split.
+The Semantic Boundaries Dataset (SBD_FOLDER, Hariharan et al., 2011) provides masks for 11355 images of VOC. The 10582
+training images known as train_aug are the official train split and all images with SBD_FOLDER masks, without the
+official validation split.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.core.errors import DataError
-from harness.data.raw_files.archives import located
-from harness.data.raw_files.folders import Folder, joined
-from harness.data.raw_files.voc import CLASSES, SBD, VOC2012, VOC_WHERE, read_image_ids, unlabelled_rows
-from harness.data.raw_files.voc_synthetic import write_2012
-from harness.data.storage.source import Source
+from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.voc import CLASSES, SBD_FOLDER, VOC2012_FOLDER, VOC_WHERE, read_image_ids, unlabelled_rows
+from harness.data.raw_files.voc_synthetic import write_voc2012
+from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import (
     decode_mask,
@@ -32,7 +32,7 @@ WHERE = VOC_WHERE
 Mask = NDArray[np.uint8]
 
 
-def read(source: Path, facts: Facts) -> Source:
+def read(source: Path, facts: Facts) -> SourceDataset:
     """Return VOC 2012 with its masks.
 
     Some of the 10582 training images are held out at random for validation. The official validation split is used for
@@ -41,39 +41,43 @@ def read(source: Path, facts: Facts) -> Source:
     If an image has both an official mask and a mask of the SBD, the official mask is used. The masks of the SBD are
     read from its own files, or from the PNG files to which they are often converted.
     """
-    folder = Folder(located(source, VOC2012, ("VOCtrainval_11-May-2012.tar",), WHERE), facts, WHERE)
+    folder = DatasetFolder(
+        find_or_unpack(source, VOC2012_FOLDER, ("VOCtrainval_11-May-2012.tar",), WHERE), facts, WHERE
+    )
     official, tests = (read_image_ids(folder, f"ImageSets/Segmentation/{split}.txt") for split in ("train", "val"))
-    added, extra, drawn = _augmentation(source, folder)
+    added, extra, drawn = _find_sbd_masks(source, folder)
     train_aug = sorted({*official, *added} - {*tests})
-    listing = joined({"train": unlabelled_rows(train_aug), "test": unlabelled_rows(tests)})
+    listing = concatenate_splits({"train": unlabelled_rows(train_aug), "test": unlabelled_rows(tests)})
     own = {*official, *tests}
     images = [Path(name).stem for name in listing.names]
     files = [("SegmentationClass/{}.png" if image in own else drawn).format(image) for image in images]
 
     def target(number: int) -> bytes:
         file = files[number]
-        return encode_mask(_sbd_mask(extra, file) if file.endswith(".mat") else _png_mask(folder.root / file))
+        return encode_mask(_read_sbd_mask(extra, file) if file.endswith(".mat") else _read_png_mask(folder.root / file))
 
     train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "voc2012")
     classes = ("background", *CLASSES)[: facts.classes]
-    found = folder.source(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
-    return replace(found, target=target, target_file=files.__getitem__)
+    dataset = folder.to_source_dataset(
+        listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]}
+    )
+    return replace(dataset, target=target, target_file=files.__getitem__)
 
 
 def write_stand_in(target: Path, facts: Facts) -> None:
     """Write a small generated dataset with the layouts of VOC 2012 and the SBD."""
-    write_2012(target / VOC2012, target / SBD, facts)
+    write_voc2012(target / VOC2012_FOLDER, target / SBD_FOLDER, facts)
 
 
-def _augmentation(source: Path, folder: Folder) -> tuple[list[str], Folder, str]:
+def _find_sbd_masks(source: Path, folder: DatasetFolder) -> tuple[list[str], DatasetFolder, str]:
     """Return the images with masks from the SBD, the folder of these masks, and the pattern of their file names."""
     if (folder.root / "SegmentationClassAug").is_dir():
         return read_image_ids(folder, "ImageSets/Segmentation/trainaug.txt"), folder, "SegmentationClassAug/{}.png"
-    sbd = Folder(located(source, SBD, ("benchmark.tgz",), WHERE), folder.facts, WHERE)
+    sbd = DatasetFolder(find_or_unpack(source, SBD_FOLDER, ("benchmark.tgz",), WHERE), folder.facts, WHERE)
     return [*read_image_ids(sbd, "train.txt"), *read_image_ids(sbd, "val.txt")], sbd, "cls/{}.mat"
 
 
-def _png_mask(path: Path) -> Mask:
+def _read_png_mask(path: Path) -> Mask:
     try:
         return decode_mask(path.read_bytes())
     except OSError as error:
@@ -82,11 +86,11 @@ def _png_mask(path: Path) -> Mask:
         raise DataError(f"{path}: {error}") from error
 
 
-def _sbd_mask(sbd: Folder, file: str) -> Mask:
-    found = sbd.matlab(file, "GTcls")[0]
-    if "Segmentation" not in (found.dtype.names or ()):
+def _read_sbd_mask(sbd: DatasetFolder, file: str) -> Mask:
+    ground_truth = sbd.read_matlab_variable(file, "GTcls")[0]
+    if "Segmentation" not in (ground_truth.dtype.names or ()):
         raise DataError(f"{sbd.root / file} has no Segmentation")
-    mask = np.asarray(found["Segmentation"])
+    mask = np.asarray(ground_truth["Segmentation"])
     if mask.dtype != np.uint8 or mask.ndim != 2:
         raise DataError(f"Segmentation in {sbd.root / file} is {mask.dtype} {mask.shape}, not uint8 (., .)")
     return mask

@@ -20,29 +20,45 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 
 Bytes = NDArray[np.uint8]
-REPLACE = "if this is a copy in HARNESS_SCRATCH, it is replaced; otherwise delete its folder, and prepare it again"
+DAMAGE_REMEDY = (
+    "if this is a copy in HARNESS_SCRATCH, it is replaced; otherwise delete its folder, and prepare it again"
+)
 
-FORMAT = 2  # the version of the file format, which has not changed since FFCV 1.0
+FORMAT_VERSION = 2  # the version of the file format, which has not changed since FFCV 1.0
 ENCODINGS = ("jpeg", "rgb")  # formats of stored images; the first field of a .beton file is named after the format
-BYTES, INTEGER = 3, 1  # the numbers by which FFCV identifies two types of fields: bytes and integers
-FIELDS = (("target", BYTES), ("label", INTEGER), ("index", INTEGER), ("height", INTEGER), ("width", INTEGER))
-LARGEST_SIDE = 65_535  # the largest height or width that a JPEG file can have
+BYTES_FIELD, INTEGER_FIELD = 3, 1  # the numbers by which FFCV identifies two types of fields: bytes and integers
+FIELDS = (
+    ("target", BYTES_FIELD),
+    ("label", INTEGER_FIELD),
+    ("index", INTEGER_FIELD),
+    ("height", INTEGER_FIELD),
+    ("width", INTEGER_FIELD),
+)
+MAX_SIDE_PIXELS = 65_535  # the largest height or width that a JPEG file can have
 
-HEADER = np.dtype(
+HEADER_DTYPE = np.dtype(
     [("version", "<u2"), ("fields", "<u2"), ("page", "<u4"), ("samples", "<u8"), ("table", "<u8")], align=True
 )
-FIELD = np.dtype([("type", "u1"), ("name", "S16"), ("arguments", "u1", 1024)], align=True)
-REGION = np.dtype([("start", "<u8"), ("size", "<u8")])
-SAMPLE = np.dtype([("image", REGION), ("target", REGION), *((name, "<i8") for name, kind in FIELDS if kind == INTEGER)])
+FIELD_DTYPE = np.dtype([("type", "u1"), ("name", "S16"), ("arguments", "u1", 1024)], align=True)
+REGION_DTYPE = np.dtype([("start", "<u8"), ("size", "<u8")])
+SAMPLE_DTYPE = np.dtype(
+    [
+        ("image", REGION_DTYPE),
+        ("target", REGION_DTYPE),
+        *((name, "<i8") for name, kind in FIELDS if kind == INTEGER_FIELD),
+    ]
+)
 # the metadata of an image, and the CRC-32 of the image and its target
-ROW = np.dtype([("sample", SAMPLE), ("checksum", "<u4")])
-PLACE = np.dtype([("sample", "<u8"), ("start", "<u8"), ("size", "<u8")])
-SAMPLES_AT = HEADER.itemsize + (1 + len(FIELDS)) * FIELD.itemsize  # where the metadata of the images begins in the file
+ROW_DTYPE = np.dtype([("sample", SAMPLE_DTYPE), ("checksum", "<u4")])
+ALLOCATION_DTYPE = np.dtype([("sample", "<u8"), ("start", "<u8"), ("size", "<u8")])
+SAMPLES_OFFSET = (
+    HEADER_DTYPE.itemsize + (1 + len(FIELDS)) * FIELD_DTYPE.itemsize
+)  # where the metadata of the images begins in the file
 
-_open: weakref.WeakSet[Beton] = weakref.WeakSet()
+_open_files: weakref.WeakSet[Beton] = weakref.WeakSet()
 
 
-class DamagedError(DataError):
+class DamagedDatasetError(DataError):
     """Raised if the content of the file at `path` has changed since it was written."""
 
     def __init__(self, problem: str, remedy: str, path: Path | None = None) -> None:
@@ -50,10 +66,10 @@ class DamagedError(DataError):
         self.path = path
 
 
-def forget_checks() -> None:
+def reset_checksum_cache() -> None:
     """Let all open files check each image again when it is next read; files stay open from one run to the next."""
-    for beton in _open:
-        beton._unread.fill(True)
+    for beton in _open_files:
+        beton._unverified.fill(True)
 
 
 class Beton:
@@ -70,28 +86,28 @@ class Beton:
             self.bytes: Bytes = np.memmap(path, np.uint8, mode="r")
         except (OSError, ValueError) as error:  # a ValueError means that the file is empty
             raise DataError(f"{path} cannot be read ({error})", self._remedy()) from error
-        header = self._read(HEADER, 0, 1)[0]
-        self.encoding = self._encoding(header)
-        samples = self._read(SAMPLE, SAMPLES_AT, int(header["samples"]))
+        header = self._read(HEADER_DTYPE, 0, 1)[0]
+        self.encoding = self._read_encoding(header)
+        samples = self._read(SAMPLE_DTYPE, SAMPLES_OFFSET, int(header["samples"]))
         self.labels, self.indices = samples["label"].astype(np.int64), samples["index"].astype(np.int64)
         self.heights, self.widths = samples["height"].astype(np.int64), samples["width"].astype(np.int64)
-        self.starts, self.sizes = _placed(samples["image"])
-        self._target_starts, self._target_sizes = _placed(samples["target"])
-        self._check(int(header["table"]))
-        self._checksums = self._verified(samples, int(header["table"]))
-        self._unread = np.full(len(samples), True)
-        _open.add(self)
+        self.starts, self.sizes = _starts_and_sizes(samples["image"])
+        self._target_starts, self._target_sizes = _starts_and_sizes(samples["target"])
+        self._check_layout(int(header["table"]))
+        self._checksums = self._read_checksums(samples, int(header["table"]))
+        self._unverified = np.full(len(samples), True)
+        _open_files.add(self)
 
     def __len__(self) -> int:
         return len(self.labels)
 
     @property
-    def targets(self) -> bool:
+    def has_targets(self) -> bool:
         """Return whether images have a target, such as a mask, in addition to their label."""
         return bool(self._target_sizes.any())
 
     @property
-    def uniform(self) -> bool:
+    def has_uniform_size(self) -> bool:
         """Return whether all images have the same size."""
         return bool((self.heights == self.heights[0]).all() and (self.widths == self.widths[0]).all())
 
@@ -107,89 +123,89 @@ class Beton:
     def verify(self, positions: np.ndarray) -> None:
         """Raise DataError if the images or targets at these positions do not match their checksums.
 
-        After an image has matched its checksum once, it is not checked again until `forget_checks` is called.
+        After an image has matched its checksum once, it is not checked again until `reset_checksum_cache` is called.
         """
         changed = []
-        for position in positions[self._unread[positions]].tolist():
+        for position in positions[self._unverified[positions]].tolist():
             image = zlib.crc32(self.image(position).data)
             if zlib.crc32(self.target(position), image) == self._checksums[position]:
-                self._unread[position] = False
+                self._unverified[position] = False
             else:
                 changed.append(str(self.indices[position]))
         if changed:
             named = f"{', '.join(changed[:10])}{' and others' if len(changed) > 10 else ''}"
             problem = f"{self.path}: these images have changed since they were written: {named}"
-            raise DamagedError(problem, REPLACE, self.path)
+            raise DamagedDatasetError(problem, DAMAGE_REMEDY, self.path)
 
     def pixels(self, order: np.ndarray) -> Bytes:
         """Return a copy of the images at these positions as uint8 NHWC.
 
         All images must be uncompressed and of equal size.
         """
-        if self.encoding != "rgb" or not self.uniform:
+        if self.encoding != "rgb" or not self.has_uniform_size:
             raise DataError(f"{self.path} does not hold raw images of one size; read it with a loader")
         self.verify(order)
         out = np.empty((len(order), int(self.heights[0]), int(self.widths[0]), 3), np.uint8)
-        for one, position in zip(out, order, strict=True):
-            one.reshape(-1)[:] = self.image(position)
+        for image, position in zip(out, order, strict=True):
+            image.reshape(-1)[:] = self.image(position)
         return out
 
     def _read(self, dtype: np.dtype, offset: int, count: int) -> NDArray:
         end = offset + count * dtype.itemsize
         if end > len(self.bytes):
-            raise self._broken(f"it ends after {len(self.bytes)} bytes")
+            raise self._damage_error(f"it ends after {len(self.bytes)} bytes")
         return self.bytes[offset:end].view(dtype)
 
-    def _encoding(self, header: np.void) -> str:
+    def _read_encoding(self, header: np.void) -> str:
         """Return the format of the stored images, after checking that this package has written the file."""
-        if header["version"] != FORMAT:
-            raise self._other(f"its format version is {header['version']}, not {FORMAT}")
-        found = self._read(FIELD, HEADER.itemsize, min(int(header["fields"]), 16))
-        fields = [(field["name"].decode(errors="replace"), int(field["type"])) for field in found]
-        if fields[1:] != list(FIELDS) or fields[0][1] != BYTES or fields[0][0] not in ENCODINGS:
-            raise self._other(f"its fields are {', '.join(name for name, _ in fields) or 'none'}")
+        if header["version"] != FORMAT_VERSION:
+            raise self._foreign_file_error(f"its format version is {header['version']}, not {FORMAT_VERSION}")
+        descriptors = self._read(FIELD_DTYPE, HEADER_DTYPE.itemsize, min(int(header["fields"]), 16))
+        fields = [(field["name"].decode(errors="replace"), int(field["type"])) for field in descriptors]
+        if fields[1:] != list(FIELDS) or fields[0][1] != BYTES_FIELD or fields[0][0] not in ENCODINGS:
+            raise self._foreign_file_error(f"its fields are {', '.join(name for name, _ in fields) or 'none'}")
         if not header["samples"]:
-            raise self._broken("it contains no samples")
+            raise self._damage_error("it contains no samples")
         return fields[0][0]
 
-    def _check(self, table: int) -> None:
+    def _check_layout(self, table: int) -> None:
         starts = np.concatenate([self.starts, self._target_starts])
         sizes = np.concatenate([self.sizes, self._target_sizes])
-        places = places_of(starts, sizes)
+        places = allocation_table(starts, sizes)
         if not 0 <= table <= len(self.bytes) or table + places.nbytes != len(self.bytes):
-            raise self._broken("its allocation table is missing or incomplete")
-        if (self._read(PLACE, table, len(places)) != places).any():
-            raise self._broken("its allocation table does not match its samples")
+            raise self._damage_error("its allocation table is missing or incomplete")
+        if (self._read(ALLOCATION_DTYPE, table, len(places)) != places).any():
+            raise self._damage_error("its allocation table does not match its samples")
         for name, sides in (("height", self.heights), ("width", self.widths)):
-            if sides.min() < 1 or sides.max() > LARGEST_SIDE:
-                raise self._broken(f"an image has the {name} {sides.min() if sides.min() < 1 else sides.max()}")
+            if sides.min() < 1 or sides.max() > MAX_SIDE_PIXELS:
+                raise self._damage_error(f"an image has the {name} {sides.min() if sides.min() < 1 else sides.max()}")
         if self.encoding == "rgb" and (self.sizes != self.heights * self.widths * 3).any():
-            raise self._broken("the size of an image does not match its height and width")
+            raise self._damage_error("the size of an image does not match its height and width")
         starts, sizes = starts[sizes != 0], sizes[sizes != 0]
         order = np.argsort(starts)
-        ends = np.concatenate([[SAMPLES_AT + len(self) * SAMPLE.itemsize], (starts + sizes)[order]])
+        ends = np.concatenate([[SAMPLES_OFFSET + len(self) * SAMPLE_DTYPE.itemsize], (starts + sizes)[order]])
         if self.sizes.min() < 1 or sizes.min() < 0 or (ends[:-1] > starts[order]).any() or ends[-1] > table:
-            raise self._broken("its images overlap or lie outside the file")
+            raise self._damage_error("its images overlap or lie outside the file")
 
-    def _verified(self, samples: NDArray, table: int) -> NDArray[np.uint32]:
+    def _read_checksums(self, samples: NDArray, table: int) -> NDArray[np.uint32]:
         """Return the checksums of all images, after verifying the checksum of the labels and sizes."""
         count = len(samples) + 1
         checksums = self._read(np.dtype("<u4"), table - 4 * count, count).astype(np.uint32)
         if zlib.crc32(samples.tobytes()) != checksums[-1]:
-            raise self._broken("its labels or sizes have changed since they were written")
+            raise self._damage_error("its labels or sizes have changed since they were written")
         return checksums[:-1]
 
-    def _other(self, why: str) -> DataError:
+    def _foreign_file_error(self, why: str) -> DataError:
         return DataError(f"{self.path} is of another version of the harness, or no dataset ({why})", self._remedy())
 
-    def _broken(self, why: str) -> DataError:
-        return DamagedError(f"{self.path} is broken: {why}", self._remedy(), self.path)
+    def _damage_error(self, why: str) -> DataError:
+        return DamagedDatasetError(f"{self.path} is broken: {why}", self._remedy(), self.path)
 
     def _remedy(self) -> str:
         return f"run `harness prepare {self.path.parent.name}`"  # the folder of a dataset has the dataset's name
 
 
-def places_of(starts: NDArray[np.int64], sizes: NDArray[np.int64]) -> NDArray:
+def allocation_table(starts: NDArray[np.int64], sizes: NDArray[np.int64]) -> NDArray:
     """Return FFCV's table of the bytes that each image and target occupies: first all images, then all targets.
 
     To find the size of an image or target, FFCV looks up the position of its first byte in this table. All empty
@@ -200,16 +216,16 @@ def places_of(starts: NDArray[np.int64], sizes: NDArray[np.int64]) -> NDArray:
     held = samples + np.flatnonzero(sizes[samples:])
     empty = samples + np.flatnonzero(sizes[samples:] == 0)[:1]
     rows = np.concatenate([kept, held, empty])
-    places = np.empty(len(rows), PLACE)
+    places = np.empty(len(rows), ALLOCATION_DTYPE)
     places["sample"], places["start"], places["size"] = rows % samples, starts[rows], sizes[rows]
     return places
 
 
-def _placed(regions: NDArray) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+def _starts_and_sizes(regions: NDArray) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     return regions["start"].astype(np.int64), regions["size"].astype(np.int64)
 
 
-PAGE = 1 << 25  # FFCV reads files in pages of this many bytes; each image must lie within a page
+PAGE_BYTES = 1 << 25  # FFCV reads files in pages of this many bytes; each image must lie within a page
 
 
 @dataclass(frozen=True)
@@ -225,7 +241,7 @@ class Sample:
 
 
 @dataclass(frozen=True)
-class Written:
+class WriterState:
     """The part of a file that is safely on disk.
 
     `rows` contains the metadata and checksums of the images in this part, and `end_bytes` is the size of this part.
@@ -235,7 +251,7 @@ class Written:
     end_bytes: int
 
 
-NOTHING = Written(np.zeros(0, ROW), 0)
+NOTHING_WRITTEN = WriterState(np.zeros(0, ROW_DTYPE), 0)
 
 
 class BetonWriter:
@@ -246,18 +262,18 @@ class BetonWriter:
     file, the writer continues after this part.
     """
 
-    def __init__(self, path: Path, encoding: str, count: int, written: Written = NOTHING) -> None:
+    def __init__(self, path: Path, encoding: str, count: int, written: WriterState = NOTHING_WRITTEN) -> None:
         if encoding not in ENCODINGS or count < 1:
             raise ValueError(f"{path}: a .beton needs samples in one of {ENCODINGS}, got {count} in {encoding!r}")
         self.path, self._encoding = path, encoding
-        self._rows, self._held = np.zeros(count, ROW), len(written.rows)
-        self._rows[: self._held] = written.rows
-        self._out = path.open("r+b" if self._held else "wb")
-        if self._held:
+        self._rows, self._count = np.zeros(count, ROW_DTYPE), len(written.rows)
+        self._rows[: self._count] = written.rows
+        self._out = path.open("r+b" if self._count else "wb")
+        if self._count:
             self._out.truncate(written.end_bytes)
             self._out.seek(written.end_bytes)
         else:
-            self._out.write(bytes(SAMPLES_AT + count * SAMPLE.itemsize))
+            self._out.write(bytes(SAMPLES_OFFSET + count * SAMPLE_DTYPE.itemsize))
 
     def __enter__(self) -> Self:
         return self
@@ -267,44 +283,46 @@ class BetonWriter:
         with self._out:
             if kind is None:
                 self._finish()
-        if kind is None and len(Beton(self.path)) != self._held:
-            raise DataError(f"{self.path} holds {len(Beton(self.path))} images after writing {self._held}")
+        if kind is None and len(Beton(self.path)) != self._count:
+            raise DataError(f"{self.path} holds {len(Beton(self.path))} images after writing {self._count}")
 
     def add(self, sample: Sample) -> None:
         """Append an image with its label and target."""
-        if self._held == len(self._rows):
-            raise ValueError(f"{self.path}: more samples than the {self._held} announced")
+        if self._count == len(self._rows):
+            raise ValueError(f"{self.path}: more samples than the {self._count} announced")
         self._out.write(bytes(_padding(self.path, sample, self._out.tell())))
-        self._rows["sample"][self._held] = _row(sample, self._out.tell())
-        self._rows["checksum"][self._held] = zlib.crc32(sample.target, zlib.crc32(sample.image))
+        self._rows["sample"][self._count] = _sample_metadata(sample, self._out.tell())
+        self._rows["checksum"][self._count] = zlib.crc32(sample.target, zlib.crc32(sample.image))
         self._out.write(sample.image)
         self._out.write(sample.target)
-        self._held += 1
+        self._count += 1
 
-    def written(self) -> Written:
+    def flush(self) -> WriterState:
         """Make sure that all images added so far are on disk, and describe them."""
         self._out.flush()
         os.fsync(self._out.fileno())
-        return Written(self._rows[: self._held], self._out.tell())
+        return WriterState(self._rows[: self._count], self._out.tell())
 
     def _finish(self) -> None:
         """Write checksums and FFCV's table of positions at the end, and header and metadata into the reserved space."""
-        if not self._held:
+        if not self._count:
             raise DataError(f"{self.path}: there is no sample to write")
-        written = self._rows[np.argsort(self._rows["sample"]["index"][: self._held])]
+        written = self._rows[np.argsort(self._rows["sample"]["index"][: self._count])]
         rows = written["sample"].copy()
         self._out.write(written["checksum"].tobytes() + zlib.crc32(rows.tobytes()).to_bytes(4, "little"))
         table = self._out.tell()
-        regions = [np.concatenate([rows[name][part] for name in ("image", "target")]) for part in REGION.names or ()]
-        self._out.write(places_of(*(each.astype(np.int64) for each in regions)).tobytes())
+        regions = [
+            np.concatenate([rows[name][part] for name in ("image", "target")]) for part in REGION_DTYPE.names or ()
+        ]
+        self._out.write(allocation_table(*(each.astype(np.int64) for each in regions)).tobytes())
         self._out.seek(0)
-        self._out.write(_header(self._encoding, self._held, table))
+        self._out.write(_header(self._encoding, self._count, table))
         self._out.write(rows.tobytes())
         self._out.flush()
         os.fsync(self._out.fileno())
 
 
-def write(path: Path, encoding: str, samples: Iterable[Sample], count: int) -> None:
+def write_beton(path: Path, encoding: str, samples: Iterable[Sample], count: int) -> None:
     """Write up to `count` images to the file `path`, and check the finished file."""
     with BetonWriter(path, encoding, count) as out:
         for sample in samples:
@@ -314,23 +332,23 @@ def write(path: Path, encoding: str, samples: Iterable[Sample], count: int) -> N
 def _padding(path: Path, sample: Sample, place: int) -> int:
     """Return the number of bytes to skip so that an image and its target lie within one of FFCV's pages."""
     size = len(sample.image) + len(sample.target)
-    if size > PAGE:
-        raise DataError(f"{path}: image {sample.index} has {size} bytes; the limit is {PAGE}, store it smaller")
-    left = PAGE - place % PAGE
+    if size > PAGE_BYTES:
+        raise DataError(f"{path}: image {sample.index} has {size} bytes; the limit is {PAGE_BYTES}, store it smaller")
+    left = PAGE_BYTES - place % PAGE_BYTES
     return left if size > left else 0
 
 
-def _row(sample: Sample, place: int) -> np.ndarray:
+def _sample_metadata(sample: Sample, place: int) -> np.ndarray:
     """Return the metadata of an image that starts at the byte `place` and is directly followed by its target."""
     after = place + len(sample.image) if sample.target else 0
     image, target = (place, len(sample.image)), (after, len(sample.target))
-    return np.array((image, target, sample.label, sample.index, sample.height, sample.width), SAMPLE)
+    return np.array((image, target, sample.label, sample.index, sample.height, sample.width), SAMPLE_DTYPE)
 
 
 def _header(encoding: str, samples: int, table: int) -> bytes:
-    header = np.zeros(1, HEADER)
-    header[0] = (FORMAT, 1 + len(FIELDS), PAGE, samples, table)
-    fields = np.zeros(1 + len(FIELDS), FIELD)
-    for field, (name, kind) in zip(fields, ((encoding, BYTES), *FIELDS), strict=True):
+    header = np.zeros(1, HEADER_DTYPE)
+    header[0] = (FORMAT_VERSION, 1 + len(FIELDS), PAGE_BYTES, samples, table)
+    fields = np.zeros(1 + len(FIELDS), FIELD_DTYPE)
+    for field, (name, kind) in zip(fields, ((encoding, BYTES_FIELD), *FIELDS), strict=True):
         field["name"], field["type"] = name.encode(), kind
     return header.tobytes() + fields.tobytes()

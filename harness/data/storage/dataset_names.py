@@ -8,29 +8,29 @@ from harness.core.errors import DataError
 from harness.core.from_dict import unknown
 from harness.specs.datasets import DATASETS, STAND_IN, Facts
 
-OWN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
+OWN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
 
 
 def check_own_name(name: str) -> None:
     """Raise DataError if a user's own dataset cannot have this name."""
-    if not OWN_NAME.fullmatch(name):
+    if not OWN_NAME_PATTERN.fullmatch(name):
         raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
     if name.endswith(STAND_IN) or (name in DATASETS and not DATASETS[name].own):
         raise DataError(f"{name} is the name of a public dataset; choose another name for your own images")
 
 
-def full_name(name: str, stand_in: bool = False, longest_side: int | None = None) -> str:
+def full_dataset_name(name: str, stand_in: bool = False, longest_side: int | None = None) -> str:
     """Return a dataset's name with the suffixes for a stand-in and for a limited image size.
 
     Raises DataError if the dataset does not exist.
     """
     for wanted, suffix in ((longest_side is not None, f"-{longest_side}px"), (stand_in, STAND_IN)):
         name += suffix if wanted and not name.endswith(suffix) else ""
-    facts_of(name)
+    dataset_facts(name)
     return name
 
 
-def facts_of(name: str) -> Facts:
+def dataset_facts(name: str) -> Facts:
     """Return a dataset's properties, such as its number of classes; raise DataError if the dataset does not exist."""
     if name not in DATASETS:
         remedy = "`harness prepare` lists them, and --imagefolder or --parquet adds your own"
@@ -38,12 +38,12 @@ def facts_of(name: str) -> Facts:
     return DATASETS[name]
 
 
-def generated(name: str) -> bool:
+def is_generated(name: str) -> bool:
     """Return whether a dataset can be prepared without original files, like scikit-learn's digits and all stand-ins."""
     return name.endswith(STAND_IN) or name == "digits"
 
 
-def prepare_command(name: str) -> str:
+def command_to_prepare(name: str) -> str:
     """Return the command that prepares a dataset, in backticks."""
     option = " --imagefolder FOLDER" if name in DATASETS and DATASETS[name].own else " --source FOLDER"
-    return f"`harness prepare {name}{'' if generated(name) else option}`"
+    return f"`harness prepare {name}{'' if is_generated(name) else option}`"

@@ -14,12 +14,12 @@ from numpy.typing import NDArray
 
 from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.data.storage.dataset_names import prepare_command
+from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import Facts
 
-FORMAT = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
-FILE = "manifest.json"
+FORMAT_VERSION = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
+MANIFEST_FILE = "manifest.json"
 
 Numbers = NDArray[np.int64]
 
@@ -52,14 +52,14 @@ class Manifest:
 
     def save(self, folder: Path) -> None:
         """Write the manifest to its folder atomically. Unlike `write_json`, this keeps the order of the fields."""
-        write_durably(folder / FILE, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
+        write_durably(folder / MANIFEST_FILE, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
 
-    def mismatch(self, name: str, facts: Facts) -> str | None:
+    def find_mismatch(self, name: str, facts: Facts) -> str | None:
         """Describe the first property in which the manifest differs from `facts`; return None if there is none.
 
         If broken images were left out, the number of images is smaller, which does not count as a difference.
         """
-        skipped = [one["split"] for one in self.images["skipped"]]
+        skipped = [image["split"] for image in self.images["skipped"]]
         pairs = [
             ("dataset", self.dataset, name),
             ("version", self.version, facts.version),
@@ -72,68 +72,70 @@ class Manifest:
                 for split in SPLITS
             ),
         ]
-        return next((f"its {what} is {found}, not {wanted}" for what, found, wanted in pairs if found != wanted), None)
+        return next(
+            (f"its {what} is {actual}, not {wanted}" for what, actual, wanted in pairs if actual != wanted), None
+        )
 
 
-def load(folder: Path, name: str, facts: Facts) -> Manifest:
+def load_manifest(folder: Path, name: str, facts: Facts) -> Manifest:
     """Read the manifest in a folder; raise DataError if it is missing or belongs to another dataset or version."""
-    path = folder / FILE
+    path = folder / MANIFEST_FILE
     try:
         content: dict[str, Any] = json.loads(path.read_text())
-        found = content["format"]
-        if found == FORMAT:
-            made = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
-            wrong = made.mismatch(name, facts)
+        version = content["format"]
+        if version == FORMAT_VERSION:
+            manifest = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
+            mismatch = manifest.find_mismatch(name, facts)
         else:
-            wrong = f"it was prepared by another version of the harness (format {found}, not {FORMAT})"
+            mismatch = f"it was prepared by another version of the harness (format {version}, not {FORMAT_VERSION})"
     except FileNotFoundError as error:
         raise DataError(f"{name} has not been prepared: there is no {path}", prepare_remedy(name)) from error
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         raise DataError(f"{path} cannot be read ({type(error).__name__}: {error})", prepare_remedy(name)) from error
-    if wrong:
-        raise DataError(f"{folder}: {wrong}", prepare_remedy(name))
-    return made
+    if mismatch:
+        raise DataError(f"{folder}: {mismatch}", prepare_remedy(name))
+    return manifest
 
 
 def prepare_remedy(name: str) -> str:
-    return f"run {prepare_command(name)}"
+    return f"run {command_to_prepare(name)}"
 
 
-def save_list(folder: Path, name: str, numbers: Numbers) -> dict[str, Any]:
+def save_image_list(folder: Path, name: str, numbers: Numbers) -> dict[str, Any]:
     """Write a list of images, given by their numbers, and return its entry for the manifest."""
-    write_durably(list_file(folder, name), lambda file: np.save(file, numbers.astype("<i8")))
-    return {"images": len(numbers), "sha256": hash_of(numbers)}
+    write_durably(image_list_path(folder, name), lambda file: np.save(file, numbers.astype("<i8")))
+    return {"images": len(numbers), "sha256": image_list_sha256(numbers)}
 
 
-def load_list(folder: Path, manifest: Manifest, name: str) -> Numbers:
+def load_image_list(folder: Path, manifest: Manifest, name: str) -> Numbers:
     """Load a list of images, given by their numbers; raise DataError if the file is missing or has changed."""
-    path = list_file(folder, name)
+    path = image_list_path(folder, name)
     try:
         numbers = np.load(path, allow_pickle=False)
     except (OSError, ValueError, EOFError) as error:
         raise DataError(f"{path} cannot be read ({error})", prepare_remedy(manifest.dataset)) from error
-    if hash_of(numbers) != manifest.lists[name]["sha256"]:
+    if image_list_sha256(numbers) != manifest.lists[name]["sha256"]:
         raise DataError(f"{path} has changed since it was written", prepare_remedy(manifest.dataset))
     return numbers.astype(np.int64)
 
 
-def list_file(folder: Path, name: str) -> Path:
+def image_list_path(folder: Path, name: str) -> Path:
     """Return the path of the file that contains a list of images."""
     return folder / "lists" / f"{name}.npy"
 
 
-def hash_of(numbers: Numbers) -> str:
+def image_list_sha256(numbers: Numbers) -> str:
     """Return the sha256 of a list of numbers, which does not depend on how the list is stored."""
     return hashlib.sha256(numbers.astype("<i8").tobytes()).hexdigest()
 
 
-def file_facts(path: Path) -> dict[str, Any]:
+def size_and_sha256(path: Path) -> dict[str, Any]:
     """Return the manifest's entry for a file: its size and sha256."""
     with path.open("rb") as file:
         return {"bytes": path.stat().st_size, "sha256": hashlib.file_digest(file, "sha256").hexdigest()}
 
 
-def split_id(splits: Mapping[str, Numbers]) -> str:
+def compute_split_id(splits: Mapping[str, Numbers]) -> str:
     """Return an identifier of the splits: 16 hexadecimal digits of the sha256 of their lists of images."""
     lists = {split: [int(number) for number in splits[split]] for split in SPLITS}
     return hashlib.sha256(json.dumps(lists, separators=(",", ":")).encode()).hexdigest()[:16]

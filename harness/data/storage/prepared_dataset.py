@@ -10,18 +10,18 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.data.storage.beton import Beton
-from harness.data.storage.dataset_names import facts_of
-from harness.data.storage.manifest import Manifest, Numbers, load, load_list, prepare_remedy
+from harness.data.storage.dataset_names import dataset_facts
+from harness.data.storage.manifest import Manifest, Numbers, load_image_list, load_manifest, prepare_remedy
 from harness.specs.datasets import Facts
 
-NAMES = "names.txt"
-BETONS = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
+NAMES_FILE = "names.txt"
+BETON_BY_SPLIT = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
 
 
-JOINED = {"train+valid": ("train", "valid")}
+COMBINED_SPLITS = {"train+valid": ("train", "valid")}
 
 
-def as_it_is(file: Path) -> Path:
+def no_local_copy(file: Path) -> Path:
     """Return the file itself, because there is no copy on the node's own disk."""
     return file
 
@@ -30,17 +30,17 @@ def as_it_is(file: Path) -> Path:
 class Dataset:
     """A prepared dataset, opened for reading.
 
-    A split is called `train`, `valid`, `train+valid` or `test`, or has the name of a file in `lists/`. `nearest` is
-    called each time that a file is needed, and returns the path of the copy that should be read. `excerpt` is the
-    largest number of images per split in a rehearsal, which tests a run with a few updates. A rehearsal reads
+    A split is called `train`, `valid`, `train+valid` or `test`, or has the name of a file in `lists/`. `local_copy` is
+    called each time that a file is needed, and returns the path of the copy that should be read. `rehearsal_images` is
+    the largest number of images per split in a rehearsal, which tests a run with a few updates. A rehearsal reads
     validation images in place of the test split.
     """
 
     folder: Path
     manifest: Manifest
     facts: Facts
-    nearest: Callable[[Path], Path] = as_it_is
-    excerpt: int | None = None
+    local_copy: Callable[[Path], Path] = no_local_copy
+    rehearsal_images: int | None = None
 
     @property
     def classes(self) -> int:
@@ -57,41 +57,47 @@ class Dataset:
         """Return the standard deviation of each channel, by which normalisation divides."""
         return self.facts.std
 
-    def file(self, split: str) -> str:
+    def file_name(self, split: str) -> str:
         """Return the name of the file that contains the images of a split."""
-        return BETONS.get(self._parts(split)[0], BETONS["train"])
+        return BETON_BY_SPLIT.get(self._list_names(split)[0], BETON_BY_SPLIT["train"])
 
-    def beton(self, split: str) -> Path:
+    def beton_path(self, split: str) -> Path:
         """Return the path of the file that contains the images of a split, or of its copy on the node's own disk.
 
         One file contains the images of all splits except the test split.
         """
-        return self.nearest(self.folder / self.file(split))
+        return self.local_copy(self.folder / self.file_name(split))
 
-    def numbers(self, split: str) -> Numbers:
+    def image_numbers(self, split: str) -> Numbers:
         """Return which images are in a split, by their numbers in the original dataset, in ascending order."""
-        return np.sort(np.concatenate([_evenly(one, self.excerpt) for one in self._lists(self._parts(split))]))
+        return np.sort(
+            np.concatenate(
+                [_subsample_evenly(part, self.rehearsal_images) for part in self._load_lists(self._list_names(split))]
+            )
+        )
 
-    def indices(self, split: str) -> Numbers:
+    def positions(self, split: str) -> Numbers:
         """Return the positions of a split's images in the file that contains them, in ascending order."""
-        stored = self._lists(("test",) if self.file(split) == BETONS["test"] else JOINED["train+valid"])
+        stored = self._load_lists(
+            ("test",) if self.file_name(split) == BETON_BY_SPLIT["test"] else COMBINED_SPLITS["train+valid"]
+        )
         # The images in a file are sorted by their numbers.
-        return np.searchsorted(np.sort(np.concatenate(stored)), self.numbers(split)).astype(np.int64)
+        return np.searchsorted(np.sort(np.concatenate(stored)), self.image_numbers(split)).astype(np.int64)
 
-    def _lists(self, parts: Sequence[str]) -> list[Numbers]:
-        return [load_list(self.folder, self.manifest, part) for part in parts]
+    def _load_lists(self, parts: Sequence[str]) -> list[Numbers]:
+        return [load_image_list(self.folder, self.manifest, part) for part in parts]
 
-    def _parts(self, split: str) -> tuple[str, ...]:
-        if split == "test" and self.excerpt:
+    def _list_names(self, split: str) -> tuple[str, ...]:
+        if split == "test" and self.rehearsal_images:
             split = "valid"
-        parts = JOINED.get(split, (split,))
+        parts = COMBINED_SPLITS.get(split, (split,))
         if not all(part in self.manifest.lists for part in parts):
-            known = ", ".join([*JOINED, *self.manifest.lists])
+            known = ", ".join([*COMBINED_SPLITS, *self.manifest.lists])
             raise DataError(f"{self.folder} has no list of images {split!r}; there are {known}")
         return parts
 
 
-def _evenly(numbers: Numbers, most: int | None) -> Numbers:
+def _subsample_evenly(numbers: Numbers, most: int | None) -> Numbers:
     """Return at most `most` of the numbers, evenly spaced from the first to the last."""
     if most is None or len(numbers) <= most:
         return numbers
@@ -100,15 +106,18 @@ def _evenly(numbers: Numbers, most: int | None) -> Numbers:
 
 def open_dataset(name: str, directory: Path) -> Dataset:
     """Open the prepared dataset `name`; if this fails, raise DataError, which says what is wrong and what to do."""
-    facts, folder = facts_of(name), directory / name
-    found = load(folder, name, facts)
-    for file, stated in found.files.items():
+    facts, folder = dataset_facts(name), directory / name
+    manifest = load_manifest(folder, name, facts)
+    for file, stated in manifest.files.items():
         size = (folder / file).stat().st_size if (folder / file).exists() else None
         if size != stated["bytes"]:
             wrong = "is missing" if size is None else f"has {size} bytes, not {stated['bytes']}"
             raise DataError(f"{folder / file} {wrong}", prepare_remedy(name))
-    for file in sorted(set(BETONS.values())):
-        held, wanted = len(Beton(folder / file)), sum(found.counts[split] for split in BETONS if BETONS[split] == file)
-        if held != wanted:
-            raise DataError(f"{folder / file} holds {held} images, not {wanted}", prepare_remedy(name))
-    return Dataset(folder, found, facts)
+    for file in sorted(set(BETON_BY_SPLIT.values())):
+        actual, wanted = (
+            len(Beton(folder / file)),
+            sum(manifest.counts[split] for split in BETON_BY_SPLIT if BETON_BY_SPLIT[split] == file),
+        )
+        if actual != wanted:
+            raise DataError(f"{folder / file} holds {actual} images, not {wanted}", prepare_remedy(name))
+    return Dataset(folder, manifest, facts)

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 SPLITS = ("train", "valid", "test")
 
-Image = bytes | NDArray[np.uint8]  # the bytes of an image file, or RGB pixels (height, width, 3)
+SourceImage = bytes | NDArray[np.uint8]  # the bytes of an image file, or RGB pixels (height, width, 3)
 
 
 def _no_target(_number: int) -> bytes:
@@ -21,7 +21,7 @@ def _no_target(_number: int) -> bytes:
 
 
 @dataclass(frozen=True)
-class Source:
+class SourceDataset:
     """All images of a dataset, and which of them belong to each split.
 
     The number of an image is its position in `names`. `splits` lists the images of each split by number, in ascending
@@ -29,7 +29,7 @@ class Source:
     class of each image, or -1 if the image has a target, such as a mask, instead of a class. `image` and `target` read
     an image or a target by its number, and may be called from any thread; storage/targets.py defines the formats of
     targets. `target_file` returns the name of the file that contains a target, if this is not the file of the image.
-    `quickest` is the order in which all images can be read fastest, if this is not the order of their numbers.
+    `read_order` is the order in which all images can be read fastest, if this is not the order of their numbers.
     `digests` identify the images when subsets are drawn, if their names do not identify them.
     """
 
@@ -37,8 +37,8 @@ class Source:
     labels: NDArray[np.int64]
     classes: tuple[str, ...]
     splits: Mapping[str, NDArray[np.int64]]
-    image: Callable[[int], Image]
+    image: Callable[[int], SourceImage]
     target: Callable[[int], bytes] = _no_target
     target_file: Callable[[int], str] | None = None
-    quickest: NDArray[np.int64] | None = None
+    read_order: NDArray[np.int64] | None = None
     digests: Sequence[str] | None = None

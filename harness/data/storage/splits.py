@@ -30,7 +30,7 @@ def hold_out_random(names: Sequence[str], numbers: Numbers, count: int, salt: st
 
     Return first the images that remain, and then the images that are held out.
     """
-    return _parted(_shuffled(names, numbers, salt), count, salt)
+    return _hold_out_first(_shuffle_by_name(names, numbers, salt), count, salt)
 
 
 def hold_out_balanced(
@@ -40,26 +40,26 @@ def hold_out_balanced(
 
     Raises DataError if a class would have no images left.
     """
-    shuffled = _shuffled(names, numbers, salt)
-    held = np.bincount(labels[shuffled], minlength=int(labels.max(initial=-1)) + 1)
-    poor = np.flatnonzero(held <= per_class)
-    if poor.size:
-        few, needed = held[poor[0]], per_class + 1
-        raise DataError(f"{salt}: class {poor[0]} has {few} images, but holding out {per_class} requires {needed}")
-    chosen = _turns(labels[shuffled]) < per_class
+    shuffled = _shuffle_by_name(names, numbers, salt)
+    class_sizes = np.bincount(labels[shuffled], minlength=int(labels.max(initial=-1)) + 1)
+    too_small = np.flatnonzero(class_sizes <= per_class)
+    if too_small.size:
+        few, needed = class_sizes[too_small[0]], per_class + 1
+        raise DataError(f"{salt}: class {too_small[0]} has {few} images, but holding out {per_class} requires {needed}")
+    chosen = _rank_within_class(labels[shuffled]) < per_class
     return np.sort(shuffled[~chosen]), np.sort(shuffled[chosen])
 
 
-def last_by_md5(names: Sequence[str], numbers: Numbers, count: int, prefix: str) -> tuple[Numbers, Numbers]:
+def hold_out_last_by_md5(names: Sequence[str], numbers: Numbers, count: int, prefix: str) -> tuple[Numbers, Numbers]:
     """Hold out the `count` images whose md5 of prefix + name is highest; return the remaining and the held-out images.
 
     TensorFlow Datasets sorts the images of ImageNet by the md5 of `train` + name, where names do not include folders.
     The held-out images are therefore the last images in the order of TensorFlow Datasets.
     """
-    ordered = _by_digest(
+    ordered = _sort_by_digest(
         names, numbers, lambda name: hashlib.md5((prefix + name).encode(), usedforsecurity=False).digest()
     )
-    return _parted(ordered[::-1], count, prefix)
+    return _hold_out_first(ordered[::-1], count, prefix)
 
 
 def balanced_subset(names: Sequence[str], labels: Numbers, numbers: Numbers, percent: float, salt: str) -> Numbers:
@@ -68,12 +68,12 @@ def balanced_subset(names: Sequence[str], labels: Numbers, numbers: Numbers, per
     The subset first takes the image with the lowest hash from every class, then the image with the second lowest hash
     from every class, and so on until it is full. A smaller subset is therefore part of every larger one.
     """
-    shuffled = _shuffled(names, numbers, salt)
+    shuffled = _shuffle_by_name(names, numbers, salt)
     size = round(percent / 100 * len(shuffled))
-    return np.sort(shuffled[np.argsort(_turns(labels[shuffled]), kind="stable")[:size]])
+    return np.sort(shuffled[np.argsort(_rank_within_class(labels[shuffled]), kind="stable")[:size]])
 
 
-def listed(path: Path, names: Sequence[str], numbers: Numbers) -> Numbers:
+def read_image_list(path: Path, names: Sequence[str], numbers: Numbers) -> Numbers:
     """Return the images named in a text file with one name per line, such as SimCLR's list of 1 % of ImageNet.
 
     Raises DataError if the file names an unknown image, names an image twice, is empty, or is far larger than a list of
@@ -88,43 +88,43 @@ def listed(path: Path, names: Sequence[str], numbers: Numbers) -> Numbers:
         raise DataError(f"the list of images {path} cannot be read ({error})") from error
     known = {names[number]: number for number in numbers}
     chosen: dict[int, int] = {}  # for each chosen image, the number of the line that names it
-    strange: list[int] = []  # the numbers of the lines with unknown names
+    unknown_lines: list[int] = []  # the numbers of the lines with unknown names
     for place, name in enumerate(map(str.strip, lines), start=1):
         if not name:
             continue
         if name not in known:
-            strange.append(place)
+            unknown_lines.append(place)
             continue
         first = chosen.setdefault(known[name], place)
         if first != place:
             raise DataError(f"{path}, line {place}: {name!r} is already on line {first}; remove one of the two")
-    if strange:
-        shown = ", ".join(f"line {place}: {lines[place - 1].strip()[:200]!r}" for place in strange[:3])
-        more = f" (and {len(strange) - 3} more)" if len(strange) > 3 else ""
-        are = "is" if len(strange) == 1 else "are"
+    if unknown_lines:
+        shown = ", ".join(f"line {place}: {lines[place - 1].strip()[:200]!r}" for place in unknown_lines[:3])
+        more = f" (and {len(unknown_lines) - 3} more)" if len(unknown_lines) > 3 else ""
+        are = "is" if len(unknown_lines) == 1 else "are"
         raise DataError(f"{path}, {shown}{more} {are} none of the {len(known)} images to choose from")
     if not chosen:
         raise DataError(f"{path} lists no images; write one file name per line")
     return np.sort(np.fromiter(chosen, dtype=np.int64))
 
 
-def _shuffled(names: Sequence[str], numbers: Numbers, salt: str) -> Numbers:
-    return _by_digest(names, numbers, lambda name: hashlib.sha256(f"{salt}/{name}".encode()).digest())
+def _shuffle_by_name(names: Sequence[str], numbers: Numbers, salt: str) -> Numbers:
+    return _sort_by_digest(names, numbers, lambda name: hashlib.sha256(f"{salt}/{name}".encode()).digest())
 
 
-def _by_digest(names: Sequence[str], numbers: Numbers, digest: Callable[[str], bytes]) -> Numbers:
+def _sort_by_digest(names: Sequence[str], numbers: Numbers, digest: Callable[[str], bytes]) -> Numbers:
     ordered = sorted(np.asarray(numbers).tolist(), key=lambda number: digest(names[number]))
     return np.array(ordered, dtype=np.int64)
 
 
-def _parted(ordered: Numbers, count: int, what: str) -> tuple[Numbers, Numbers]:
+def _hold_out_first(ordered: Numbers, count: int, what: str) -> tuple[Numbers, Numbers]:
     """Hold out the first `count` images of `ordered`; return the remaining and the held-out images, both sorted."""
     if count > len(ordered):
         raise DataError(f"{what}: {count} images are to be held out, but there are only {len(ordered)} to choose from")
     return np.sort(ordered[count:]), np.sort(ordered[:count])
 
 
-def _turns(labels: Numbers) -> Numbers:
+def _rank_within_class(labels: Numbers) -> Numbers:
     """Return for each image how many earlier images have the same class."""
     by_class = np.argsort(labels, kind="stable")
     _, starts, sizes = np.unique(labels[by_class], return_index=True, return_counts=True)

@@ -21,7 +21,7 @@ PRESENT, DIFFICULT, ABSENT = 1, 0, -1
 VOID = 255  # the value of mask pixels that belong to no class
 # An object is stored as six numbers: left, top, right and bottom edge, class, and 1 if it is marked as difficult.
 # Edges are in pixels from 0; the right and bottom edges do not belong to the box.
-BOX = 6
+NUMBERS_PER_BOX = 6
 _SIZE = struct.Struct("<II")  # the height and width of an image
 
 
@@ -36,16 +36,16 @@ def decode_labels(content: bytes) -> NDArray[np.int8]:
 
 
 def encode_boxes(boxes: NDArray[np.int32]) -> bytes:
-    """Encode the boxes of an image; each object is a row of six numbers (see BOX)."""
-    return boxes.reshape(-1, BOX).astype("<i4").tobytes()
+    """Encode the boxes of an image; each object is a row of six numbers (see NUMBERS_PER_BOX)."""
+    return boxes.reshape(-1, NUMBERS_PER_BOX).astype("<i4").tobytes()
 
 
 def decode_boxes(content: bytes) -> NDArray[np.int32]:
     """Reverse `encode_boxes`."""
-    row = 4 * BOX  # the size of a row in bytes
+    row = 4 * NUMBERS_PER_BOX  # the size of a row in bytes
     if len(content) % row:
         raise DataError(f"boxes take {row} bytes each, but there are {len(content)} bytes")
-    return np.frombuffer(content, dtype="<i4").reshape(-1, BOX).astype(np.int32)
+    return np.frombuffer(content, dtype="<i4").reshape(-1, NUMBERS_PER_BOX).astype(np.int32)
 
 
 def encode_mask(mask: NDArray[np.uint8]) -> bytes:
@@ -83,30 +83,30 @@ def decode_depth(content: bytes) -> NDArray[np.float32]:
     return np.frombuffer(content, dtype="<f4", offset=_SIZE.size).reshape(height, width).astype(np.float32)
 
 
-def check(record: RecordType, target: bytes, classes: int, height: int, width: int) -> None:
+def check_target(record: RecordType, target: bytes, classes: int, height: int, width: int) -> None:
     """Raise DataError if a target does not fit the size of its image or the number of classes."""
     match record:
         case "class":
-            wrong = (
+            problem = (
                 f"besides its class, an image needs no target, but has one of {len(target)} bytes" if target else None
             )
         case "labels":
-            wrong = _wrong_labels(decode_labels(target), classes)
+            problem = _wrong_labels(decode_labels(target), classes)
         case "boxes":
-            wrong = _wrong_boxes(decode_boxes(target), classes, height, width)
+            problem = _wrong_boxes(decode_boxes(target), classes, height, width)
         case "mask":
-            wrong = _wrong_mask(decode_mask(target), classes, height, width)
+            problem = _wrong_mask(decode_mask(target), classes, height, width)
         case "depth":
-            wrong = _wrong_depth(decode_depth(target), height, width)
-    if wrong:
-        raise DataError(wrong)
+            problem = _wrong_depth(decode_depth(target), height, width)
+    if problem:
+        raise DataError(problem)
 
 
 def _wrong_labels(labels: NDArray[np.int8], classes: int) -> str | None:
     if len(labels) != classes:
         return f"there are labels of {len(labels)} classes, not {classes}"
-    strange = labels[(labels < ABSENT) | (labels > PRESENT)]
-    return f"a label is {strange[0]}, not {ABSENT}, {DIFFICULT} or {PRESENT}" if strange.size else None
+    invalid = labels[(labels < ABSENT) | (labels > PRESENT)]
+    return f"a label is {invalid[0]}, not {ABSENT}, {DIFFICULT} or {PRESENT}" if invalid.size else None
 
 
 def _wrong_boxes(boxes: NDArray[np.int32], classes: int, height: int, width: int) -> str | None:
@@ -121,16 +121,16 @@ def _wrong_boxes(boxes: NDArray[np.int32], classes: int, height: int, width: int
 
 
 def _wrong_mask(mask: NDArray[np.uint8], classes: int, height: int, width: int) -> str | None:
-    strange = mask[(mask >= classes) & (mask != VOID)]
-    if strange.size:
-        return f"a pixel of the mask has class {strange[0]}, not 0 to {classes - 1} or {VOID}"
+    invalid = mask[(mask >= classes) & (mask != VOID)]
+    if invalid.size:
+        return f"a pixel of the mask has class {invalid[0]}, not 0 to {classes - 1} or {VOID}"
     return _wrong_size("mask", mask, height, width)
 
 
 def _wrong_depth(depth: NDArray[np.float32], height: int, width: int) -> str | None:
     # NaN is allowed, because it means that no depth was measured, like 0
-    strange = depth[(depth < 0) | np.isinf(depth)]
-    return f"a depth is {strange[0]} metres" if strange.size else _wrong_size("depth map", depth, height, width)
+    invalid = depth[(depth < 0) | np.isinf(depth)]
+    return f"a depth is {invalid[0]} metres" if invalid.size else _wrong_size("depth map", depth, height, width)
 
 
 def _wrong_size(what: str, values: NDArray[Any], height: int, width: int) -> str | None:

@@ -13,7 +13,13 @@ from torch import Tensor
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_taps
-from harness.data.augmentation.random_params import Draws, centre, crop_flip, draw, unchanged
+from harness.data.augmentation.random_params import (
+    ViewParams,
+    centre_crop_params,
+    crop_flip_view,
+    crop_only_params,
+    draw_view_params,
+)
 from harness.specs.views import View
 from tests.support import GOLDEN_FOLDER
 
@@ -31,26 +37,26 @@ def check(found: Tensor, name: str) -> None:
     torch.testing.assert_close(found.to(expected), expected, atol=1e-5, rtol=0)
 
 
-def whole(batch: int, height: int, width: int) -> Draws:
+def whole(batch: int, height: int, width: int) -> ViewParams:
     """Return augmentation parameters that resize an image and change nothing else."""
     corner, heights, widths = (np.full(batch, number) for number in (0, height, width))
-    return unchanged(corner, corner, heights, widths)
+    return crop_only_params(corner, corner, heights, widths)
 
 
-def middle(batch: int) -> Draws:
+def middle(batch: int) -> ViewParams:
     """Return the parameters of the evaluation view, a central crop, for images of 24 x 30 pixels."""
-    return centre(np.full(batch, 24), np.full(batch, 30))
+    return centre_crop_params(np.full(batch, 24), np.full(batch, 30))
 
 
-def views(pixels: Tensor, draws: Draws, size: int, mean: Channels = MEAN, std: Channels = STD) -> Tensor:
+def views(pixels: Tensor, draws: ViewParams, size: int, mean: Channels = MEAN, std: Channels = STD) -> Tensor:
     """Crop, augment and normalise a batch of images."""
-    return augment.views(crop_and_resize(pixels, draws, size), draws, mean, std)
+    return augment.make_views(crop_and_resize(pixels, draws, size), draws, mean, std)
 
 
-def random_draws(view: View, batch: int, height: int, width: int) -> Draws:
+def random_draws(view: View, batch: int, height: int, width: int) -> ViewParams:
     """Draw augmentation parameters for the first `batch` images of a dataset."""
     index = np.arange(batch)
-    return draw(view, seed=0, epoch=index * 0, index=index, view_number=0, height=height, width=width)
+    return draw_view_params(view, seed=0, epoch=index * 0, index=index, view_number=0, height=height, width=width)
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.float64])
@@ -72,14 +78,14 @@ def test_jitter_applies_the_operations_in_each_images_order() -> None:
         **{name: VECTORS[f"param_{name}"] for name in ("brightness", "contrast", "saturation", "hue")},
     )
     before = IMAGES.clone()
-    on = {name: torch.from_numpy(getattr(draws, name)) for name in augment.COLOURS}
-    check(augment.colours(IMAGES, on), "out_jitter")
+    on = {name: torch.from_numpy(getattr(draws, name)) for name in augment.COLOUR_PARAMS}
+    check(augment.jitter_and_grayscale(IMAGES, on), "out_jitter")
     assert torch.equal(IMAGES, before)
 
 
 def test_grayscale_solarize_and_normalize_equal_the_released_code() -> None:
     """Check conversion to grey, solarization and normalisation against DeepMind's released code."""
-    check(augment.grayscale(IMAGES), "out_grayscale")
+    check(augment.to_grayscale(IMAGES), "out_grayscale")
     check(augment.solarize(IMAGES), "out_solarize")
     check(augment.normalize(IMAGES, MEAN, STD), "out_normalize")
 
@@ -87,7 +93,7 @@ def test_grayscale_solarize_and_normalize_equal_the_released_code() -> None:
 @pytest.mark.parametrize("taps", [7, 23])
 def test_blur_equals_the_released_code(taps: int) -> None:
     """Check the kernel of the blur and its zero padding, which darkens the borders."""
-    check(augment.blur(IMAGES, torch.from_numpy(VECTORS["param_sigma"]), taps), f"out_blur_kernel{taps}")
+    check(augment.gaussian_blur(IMAGES, torch.from_numpy(VECTORS["param_sigma"]), taps), f"out_blur_kernel{taps}")
 
 
 def test_the_blur_has_23_taps_at_224_pixels() -> None:
@@ -106,8 +112,8 @@ def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: Vie
         for number in d.order[i] if d.jitter[i] else ():
             name = ("brightness", "contrast", "saturation", "hue")[number]
             one = getattr(augment, name)(one, torch.from_numpy(getattr(d, name)[i : i + 1]))
-        one = augment.grayscale(one) if d.grayscale[i] else one
-        one = augment.blur(one, torch.from_numpy(d.sigma[i : i + 1]), 5) if d.blur[i] else one
+        one = augment.to_grayscale(one) if d.grayscale[i] else one
+        one = augment.gaussian_blur(one, torch.from_numpy(d.sigma[i : i + 1]), 5) if d.blur[i] else one
         one = augment.solarize(one) if d.solarize[i] else one
         one = augment.normalize(one, MEAN, STD)
         # A value within rounding error of one half may fall on either side of the solarization threshold.
@@ -118,7 +124,7 @@ def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: Vie
 def test_views_are_in_the_layout_of_the_networks(noise: np.ndarray, second_view: View, blur: float) -> None:
     """Check that augmented images on a GPU are channels-last in memory, however many of them are blurred."""
     d = random_draws(replace(second_view, blur=blur), len(noise), 24, 30)
-    found = augment.by_torch(crop_and_resize(torch.from_numpy(noise), d, 40), d, MEAN, STD)
+    found = augment.make_views_torch(crop_and_resize(torch.from_numpy(noise), d, 40), d, MEAN, STD)
     assert found.is_contiguous(memory_format=torch.channels_last)
 
 
@@ -146,7 +152,7 @@ def test_views_do_not_depend_on_the_batch(noise: np.ndarray, second_view: View) 
     index = np.arange(len(noise))
 
     def crops(part: np.ndarray) -> Tensor:
-        d = draw(second_view, seed=0, epoch=part * 0, index=part, view_number=1, height=24, width=30)
+        d = draw_view_params(second_view, seed=0, epoch=part * 0, index=part, view_number=1, height=24, width=30)
         return crop_and_resize(torch.from_numpy(noise[part]), d, 16)
 
     split = torch.cat([crops(index[:5]), crops(index[5:6]), crops(index[6:])])
@@ -176,7 +182,7 @@ def test_black_and_white_images_stay_finite(second_view: View) -> None:
 def test_turning_the_hue_by_a_full_circle_changes_nothing() -> None:
     """Check that turning the hue by a full circle, in either direction, changes nothing."""
     for turn in (-1.0, 0.0, 1.0):
-        found = augment.hue(IMAGES, torch.full((len(IMAGES),), turn))
+        found = augment.adjust_hue(IMAGES, torch.full((len(IMAGES),), turn))
         torch.testing.assert_close(found, IMAGES, atol=1e-5, rtol=0)
 
 
@@ -187,7 +193,10 @@ def test_views_are_the_same_on_a_gpu(noise: np.ndarray, second_view: View) -> No
     pixels = torch.from_numpy(noise)
     crops = crop_and_resize(pixels, d, 40)
     assert (crop_and_resize(pixels.cuda(), d, 40).cpu().int() - crops.int()).abs().max() <= 1
-    found, truth = augment.views(crops.cuda(), d, ZERO, ONE).cpu(), augment.by_torch(crops, d, ZERO, ONE, torch.float64)
+    found, truth = (
+        augment.make_views(crops.cuda(), d, ZERO, ONE).cpu(),
+        augment.make_views_torch(crops, d, ZERO, ONE, torch.float64),
+    )
     agree(found, truth)
 
 
@@ -203,30 +212,30 @@ def test_views_agree_with_float64(noise: np.ndarray, second_view: View, size: in
     many = np.concatenate([noise] * 4)
     d = random_draws(replace(second_view, grayscale=0.3, blur=0.5, solarize=0.3), len(many), 24, 30)
     crops = crop_and_resize(torch.from_numpy(many), d, size)
-    truth = augment.by_torch(crops, d, ZERO, ONE, torch.float64)
-    agree(augment.views(crops, d, ZERO, ONE), truth)
-    agree(augment.by_torch(crops, d, ZERO, ONE), truth)
+    truth = augment.make_views_torch(crops, d, ZERO, ONE, torch.float64)
+    agree(augment.make_views(crops, d, ZERO, ONE), truth)
+    agree(augment.make_views_torch(crops, d, ZERO, ONE), truth)
 
 
 def test_views_do_not_depend_on_the_threads(noise: np.ndarray, second_view: View) -> None:
     """Check that views do not depend on the number of threads among which a batch is divided."""
     d = random_draws(second_view, len(noise), 24, 30)
     crops = crop_and_resize(torch.from_numpy(noise), d, 40)
-    assert torch.equal(augment.views(crops, d, MEAN, STD, threads=3), augment.views(crops, d, MEAN, STD))
+    assert torch.equal(augment.make_views(crops, d, MEAN, STD, threads=3), augment.make_views(crops, d, MEAN, STD))
 
 
 def test_compiled_colour_operations_equal_the_plain_ones(noise: np.ndarray, second_view: View) -> None:
     """Check that torch.compile captures the colour operations in a single graph and does not change their result."""
     d = random_draws(replace(second_view, grayscale=0.5), len(noise), 24, 30)
-    on = {name: torch.from_numpy(getattr(d, name)) for name in augment.COLOURS}
+    on = {name: torch.from_numpy(getattr(d, name)) for name in augment.COLOUR_PARAMS}
     x = torch.rand(len(noise), 3, 16, 16)
-    graph = torch.compile(augment.colours, fullgraph=True, backend="aot_eager")
-    torch.testing.assert_close(graph(x, on), augment.colours(x, on))
+    graph = torch.compile(augment.jitter_and_grayscale, fullgraph=True, backend="aot_eager")
+    torch.testing.assert_close(graph(x, on), augment.jitter_and_grayscale(x, on))
 
 
 def test_linear_training_views_are_crops_and_flips(noise: np.ndarray) -> None:
     """Check that the training views of linear evaluation have crops and flips but no colour operations."""
-    d = random_draws(crop_flip((0.08, 1.0), 0.5), len(noise), 24, 30)
+    d = random_draws(crop_flip_view((0.08, 1.0), 0.5), len(noise), 24, 30)
     found = views(torch.from_numpy(noise), d, 16)
     crops = crop_and_resize(torch.from_numpy(noise), d, 16).permute(0, 3, 1, 2)
     expected = augment.normalize(crops.float() / 255, MEAN, STD)

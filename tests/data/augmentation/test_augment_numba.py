@@ -10,7 +10,7 @@ import torch
 
 from harness.data.augmentation import augment
 from harness.data.augmentation.filters import blur_taps
-from harness.data.augmentation.random_params import ORDERS, Draws, draw
+from harness.data.augmentation.random_params import JITTER_ORDERS, ViewParams, draw_view_params
 from harness.specs.views import View
 from tests.support import GOLDEN_FOLDER
 
@@ -26,13 +26,13 @@ def planes(image: np.ndarray) -> tuple[np.ndarray, ...]:
     return tuple(np.ascontiguousarray(image[..., c].reshape(-1), np.float32) for c in range(3))
 
 
-def draws_of(view: View, batch: int) -> Draws:
+def draws_of(view: View, batch: int) -> ViewParams:
     """Draw augmentation parameters for the first `batch` images of a dataset."""
     index = np.arange(batch)
-    return draw(view, seed=0, epoch=index * 0, index=index, view_number=1, height=8, width=8)
+    return draw_view_params(view, seed=0, epoch=index * 0, index=index, view_number=1, height=8, width=8)
 
 
-def truth(crops: np.ndarray, draws: Draws) -> np.ndarray:
+def truth(crops: np.ndarray, draws: ViewParams) -> np.ndarray:
     """Return the expected views before normalisation, computed in float64 with one operation at a time."""
     x = torch.from_numpy(crops).permute(0, 3, 1, 2).double() / 255
     taps = blur_taps(crops.shape[1])
@@ -41,8 +41,12 @@ def truth(crops: np.ndarray, draws: Draws) -> np.ndarray:
         for number in draws.order[i] if draws.jitter[i] else ():
             strength = torch.from_numpy(getattr(draws, NAMES[number])[i : i + 1])
             one = getattr(augment, NAMES[number])(one, strength)
-        one = augment.grayscale(one) if draws.grayscale[i] else one
-        one = augment.blur(one, torch.from_numpy(draws.sigma[i : i + 1]), taps) if draws.blur[i] and taps > 1 else one
+        one = augment.to_grayscale(one) if draws.grayscale[i] else one
+        one = (
+            augment.gaussian_blur(one, torch.from_numpy(draws.sigma[i : i + 1]), taps)
+            if draws.blur[i] and taps > 1
+            else one
+        )
         x[i] = (augment.solarize(one) if draws.solarize[i] else one)[0]
     return x.clamp(0, 1).numpy()
 
@@ -53,7 +57,7 @@ def test_jitter_operations_equal_the_released_code(name: str) -> None:
     for i, image in enumerate(VECTORS["images"]):
         found = planes(image)
         strengths = np.array([VECTORS[f"param_{each}"][i] for each in NAMES], np.float32)
-        colour.jitter(NAMES.index(name), strengths, *found)
+        colour.apply_jitter_operation(NAMES.index(name), strengths, *found)
         expected = VECTORS[f"out_{name}"][i]
         np.testing.assert_allclose(np.stack(found, 1).reshape(expected.shape), expected, atol=1e-5)
 
@@ -62,7 +66,7 @@ def test_gray_equals_the_released_code() -> None:
     """Check the conversion to grey against DeepMind's released code."""
     for image, expected in zip(VECTORS["images"], VECTORS["out_grayscale"], strict=True):
         found = planes(image)
-        colour.gray(*found)
+        colour.to_grayscale(*found)
         np.testing.assert_allclose(np.stack(found, 1).reshape(expected.shape), expected, atol=1e-5)
 
 
@@ -71,8 +75,8 @@ def test_blur_equals_the_released_code(second_view: View, taps: int) -> None:
     """Check the blur, whose kernel leaves out negligible weights, against DeepMind's released code."""
     size = VECTORS["images"].shape[1]
     sigma = VECTORS["param_sigma"].astype(np.float64)
-    weights, radius = colour.kernels(replace(draws_of(second_view, len(sigma)), sigma=sigma, blur=sigma > 0), taps)
-    work, (column, line) = colour.work(size), colour.lines(size, weights.shape[1])
+    weights, radius = colour.blur_weights(replace(draws_of(second_view, len(sigma)), sigma=sigma, blur=sigma > 0), taps)
+    work, (column, line) = colour.allocate_planes(size), colour.allocate_blur_rows(size, weights.shape[1])
     for i, image in enumerate(VECTORS["images"]):
         for c in range(3):
             work[c, : size * size] = image[..., c].reshape(-1)
@@ -86,22 +90,22 @@ def test_blur_equals_the_released_code(second_view: View, taps: int) -> None:
 def test_views_equal_float64(second_view: View, size: int) -> None:
     """Check all operations and all 24 orders of the colour jitter, also at widths that do not fill a SIMD vector."""
     view = replace(second_view, blur=0.5, solarize=0.5, grayscale=0.3, saturation=1.0, hue=0.5)
-    draws = replace(draws_of(view, 48), order=np.tile(ORDERS, (2, 1)))
+    draws = replace(draws_of(view, 48), order=np.tile(JITTER_ORDERS, (2, 1)))
     crops = np.random.default_rng(size).integers(0, 256, (48, size, size, 3), dtype=np.uint8)
     crops[:4] //= 255  # almost black images, with only the pixel values 0 and 1
     crops[4:8] = crops[4:8, :1, :1]
-    found = colour.views(crops, draws, (0, 0, 0), (1, 1, 1))
+    found = colour.make_views(crops, draws, (0, 0, 0), (1, 1, 1))
     assert found.dtype == np.float32
     np.testing.assert_allclose(found, truth(crops, draws), atol=1e-5)
     mean, std = (np.array(each)[:, None, None] for each in (MEAN, STD))
-    np.testing.assert_allclose(colour.views(crops, draws, MEAN, STD), (found - mean) / std, atol=1e-5)
+    np.testing.assert_allclose(colour.make_views(crops, draws, MEAN, STD), (found - mean) / std, atol=1e-5)
 
 
 def test_views_at_full_size_equal_float64(second_view: View) -> None:
     """Check the blur of 224-pixel views at several strengths; its kernel is 23 pixels wide."""
     draws = replace(draws_of(replace(second_view, blur=1.0), 4), sigma=np.array([0.1, 0.7, 1.5, 2.0]))
     crops = np.random.default_rng(0).integers(0, 256, (4, 224, 224, 3), dtype=np.uint8)
-    np.testing.assert_allclose(colour.views(crops, draws, (0, 0, 0), (1, 1, 1)), truth(crops, draws), atol=1e-5)
+    np.testing.assert_allclose(colour.make_views(crops, draws, (0, 0, 0), (1, 1, 1)), truth(crops, draws), atol=1e-5)
 
 
 def test_views_do_not_depend_on_the_threads(second_view: View, noise: np.ndarray) -> None:
@@ -109,11 +113,11 @@ def test_views_do_not_depend_on_the_threads(second_view: View, noise: np.ndarray
     crops = np.ascontiguousarray(noise[:, :, :24])
     draws = draws_of(second_view, len(crops))
     before = crops.copy()
-    expected = colour.views(crops, draws, MEAN, STD)
+    expected = colour.make_views(crops, draws, MEAN, STD)
     for threads in (2, 3, 99):
-        np.testing.assert_array_equal(colour.views(crops, draws, MEAN, STD, threads), expected)
+        np.testing.assert_array_equal(colour.make_views(crops, draws, MEAN, STD, threads), expected)
     np.testing.assert_array_equal(crops, before)
-    assert colour.views(crops[:0], draws_of(second_view, 0), MEAN, STD, 2).shape == (0, 3, 24, 24)
+    assert colour.make_views(crops[:0], draws_of(second_view, 0), MEAN, STD, 2).shape == (0, 3, 24, 24)
 
 
 def test_one_view_is_read_without_a_copy(second_view: View, noise: np.ndarray) -> None:
@@ -123,5 +127,5 @@ def test_one_view_is_read_without_a_copy(second_view: View, noise: np.ndarray) -
     for number in range(2):
         alone = np.ascontiguousarray(both[:, number])
         np.testing.assert_array_equal(
-            colour.views(both[:, number], draws, MEAN, STD), colour.views(alone, draws, MEAN, STD)
+            colour.make_views(both[:, number], draws, MEAN, STD), colour.make_views(alone, draws, MEAN, STD)
         )

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from harness.data.augmentation.crop import crop_and_resize, crop_and_resize_float
-from harness.data.augmentation.random_params import Draws, draw, unchanged
+from harness.data.augmentation.random_params import ViewParams, crop_only_params, draw_view_params
 from harness.specs.views import View
 from tests.support import GOLDEN_FOLDER
 
@@ -17,16 +17,16 @@ GOLDEN = GOLDEN_FOLDER
 CROPS = np.load(GOLDEN / "bicubic_crops.npz")
 
 
-def whole(batch: int, height: int, width: int) -> Draws:
+def whole(batch: int, height: int, width: int) -> ViewParams:
     """Return augmentation parameters that resize an image and change nothing else."""
     corner, heights, widths = (np.full(batch, number) for number in (0, height, width))
-    return unchanged(corner, corner, heights, widths)
+    return crop_only_params(corner, corner, heights, widths)
 
 
-def random_draws(view: View, batch: int, height: int, width: int) -> Draws:
+def random_draws(view: View, batch: int, height: int, width: int) -> ViewParams:
     """Draw augmentation parameters for the first `batch` images of a dataset."""
     index = np.arange(batch)
-    return draw(view, seed=0, epoch=index * 0, index=index, view_number=0, height=height, width=width)
+    return draw_view_params(view, seed=0, epoch=index * 0, index=index, view_number=0, height=height, width=width)
 
 
 @pytest.mark.parametrize("size", [96, 32])

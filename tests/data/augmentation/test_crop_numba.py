@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from harness.data.augmentation.crop import crop_and_resize_float
-from harness.data.augmentation.random_params import crop_flip, draw
+from harness.data.augmentation.random_params import crop_flip_view, draw_view_params
 from tests.support import GOLDEN_FOLDER
 
 bicubic = pytest.importorskip("harness.data.augmentation.crop_numba", exc_type=ImportError)
@@ -26,7 +26,7 @@ Box = tuple[int, int, int, int, bool]
 def in_torch(pixels: np.ndarray, box: Box, size: int) -> np.ndarray:
     """Return a crop computed by augment.py, with values in [0, 1]."""
     one, shape = np.zeros(1, np.int64), {"height": pixels.shape[0], "width": pixels.shape[1]}
-    drawn = draw(crop_flip((1.0, 1.0), 0.0), seed=0, epoch=one, index=one, view_number=0, **shape)
+    drawn = draw_view_params(crop_flip_view((1.0, 1.0), 0.0), seed=0, epoch=one, index=one, view_number=0, **shape)
     names = ("top", "left", "height", "width", "flip")
     drawn = replace(drawn, **{name: np.array([value]) for name, value in zip(names, box, strict=True)})
     return crop_and_resize_float(torch.from_numpy(pixels)[None], drawn, size)[0].permute(1, 2, 0).numpy()
@@ -55,7 +55,7 @@ def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
     """Check the resampling of crops, both up and down, against TensorFlow's bicubic resize."""
     pixels = CROPS[f"crop{number}"]
     for image in (pixels, padded(pixels)):
-        found = bicubic.crop_float(image, 0, 0, *pixels.shape[:2], False, size)
+        found = bicubic.crop_and_resize_float(image, 0, 0, *pixels.shape[:2], False, size)
         np.testing.assert_allclose(found, CROPS[f"resized{number}_{size}"], atol=1e-6)
 
 
@@ -66,9 +66,9 @@ def test_any_crop_equals_the_crop_in_torch(case: tuple[np.ndarray, Box, int]) ->
     pixels, box, size = case
     expected = in_torch(pixels, box, size)
     for image in (pixels, padded(pixels)):
-        np.testing.assert_allclose(bicubic.crop_float(image, *box, size), expected, atol=2e-5)
+        np.testing.assert_allclose(bicubic.crop_and_resize_float(image, *box, size), expected, atol=2e-5)
         out = np.empty((size, size, 3), np.uint8)
-        bicubic.crop(image, *box, out)
+        bicubic.crop_and_resize(image, *box, out)
         assert np.abs(out - 255 * expected).max() <= 0.51
 
 
@@ -78,7 +78,7 @@ def test_a_crop_uses_only_its_own_memory() -> None:
     out = memory[1000 : 1000 + 37 * 37 * 3].reshape(37, 37, 3)
     source = np.full(20 * 30 * 3 + 64, 255, np.uint8)
     source[: 20 * 30 * 3] = 10
-    bicubic.crop(source[: 20 * 30 * 3].reshape(20, 30, 3), 3, 5, 17, 25, True, out)
+    bicubic.crop_and_resize(source[: 20 * 30 * 3].reshape(20, 30, 3), 3, 5, 17, 25, True, out)
     assert (out == 10).all()
     assert (memory[:1000] == 77).all()
     assert (memory[1000 + out.size :] == 77).all()
@@ -90,7 +90,7 @@ def test_images_in_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> 
     noise[:2].tofile(file)
     mapped = np.memmap(file, np.uint8, mode="r")[24 * 30 * 3 :].reshape(24, 30, 3)
     box = (2, 3, 20, 20, True)  # for read-only arrays, numba compiles other code, which may round differently
-    np.testing.assert_allclose(bicubic.crop_float(mapped, *box, 16), in_torch(noise[1], box, 16), atol=2e-5)
+    np.testing.assert_allclose(bicubic.crop_and_resize_float(mapped, *box, 16), in_torch(noise[1], box, 16), atol=2e-5)
 
 
 @pytest.mark.parametrize(
@@ -99,14 +99,14 @@ def test_images_in_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> 
 def test_a_box_outside_the_image_is_refused(noise: np.ndarray, box: tuple[int, int, int, int]) -> None:
     """Check that a crop outside the image is refused, since it would read other memory."""
     with pytest.raises(ValueError, match="a crop's box"):
-        bicubic.crop_float(noise[0], *box, False, 16)
+        bicubic.crop_and_resize_float(noise[0], *box, False, 16)
 
 
 def test_a_batch_gives_the_crops_of_its_images(noise: np.ndarray) -> None:
     """Check that cropping a batch gives the same result as cropping each image."""
     boxes = np.array([(i % 4, i % 5, 20 - i, 7 + i, i % 2) for i in range(len(noise))])
     out = np.empty((len(noise), 16, 16, 3), np.uint8)
-    bicubic.crop_all(noise, boxes, out)
+    bicubic.crop_batch(noise, boxes, out)
     for image, (*box, flip), found in zip(noise, boxes.tolist(), out, strict=True):
         assert np.abs(found - 255 * in_torch(image, (*box, bool(flip)), 16)).max() <= 0.51
 
@@ -121,10 +121,10 @@ def test_several_views_are_cropped_from_one_decoded_image(mode: str) -> None:
     data = np.frombuffer(file.getvalue(), np.uint8)
     boxes = np.array([(0, 0, 50, 70, 0), (10, 20, 30, 25, 1), (49, 69, 1, 1, 0)])
     out, scratch = np.empty((3, 32, 32, 3), np.uint8), np.empty(4 * 50 * 70 + 999, np.uint8)
-    handle = turbojpeg.make_handle()
+    handle = turbojpeg.create_decoder()
     assert bicubic.decode_and_crop(data, 50, 70, boxes, out, scratch, handle) == 0
-    decoded = turbojpeg.read(file.getvalue())
+    decoded = turbojpeg.decode_rgb(file.getvalue())
     for found, (*box, flip) in zip(out, boxes.tolist(), strict=True):
         assert np.abs(found - 255 * in_torch(decoded, (*box, bool(flip)), 32)).max() <= 0.51
-    assert bicubic.decode_and_crop(data[:-99], 50, 70, boxes, out, scratch, handle) == turbojpeg.BROKEN
-    turbojpeg.free_handle(handle)
+    assert bicubic.decode_and_crop(data[:-99], 50, 70, boxes, out, scratch, handle) == turbojpeg.STATUS_BROKEN
+    turbojpeg.destroy_decoder(handle)

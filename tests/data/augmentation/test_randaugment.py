@@ -12,11 +12,11 @@ from torchvision.transforms.v2 import RandAugment
 
 from harness.data.augmentation import augment
 from harness.data.augmentation.randaugment import randaugment
-from harness.data.augmentation.random_params import OPERATIONS, crop_flip, draw
+from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, crop_flip_view, draw_view_params
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 NAMES = tuple(RandAugment._AUGMENTATION_SPACE)
-VIEW = replace(crop_flip((0.08, 1.0), 0.5), operations=2, magnitude=9)
+VIEW = replace(crop_flip_view((0.08, 1.0), 0.5), operations=2, magnitude=9)
 
 
 def pictures(count: int, side: int = 33) -> Tensor:
@@ -40,13 +40,13 @@ def theirs(image: Tensor, number: int, magnitude: int, sign: int) -> Tensor:
     return out.permute(1, 2, 0)
 
 
-@pytest.mark.parametrize("number", range(OPERATIONS), ids=NAMES)
+@pytest.mark.parametrize("number", range(RANDAUGMENT_OPERATIONS), ids=NAMES)
 @pytest.mark.parametrize("magnitude", [0, 9, 17, 30])
 def test_each_operation_equals_torchvisions(number: int, magnitude: int) -> None:
     """Check that each operation gives exactly torchvision's result, for positive and negative strengths."""
     crops = pictures(6)
     index = np.arange(len(crops))
-    draws = draw(VIEW, seed=0, epoch=index * 0, index=index, view_number=0, height=33, width=33)
+    draws = draw_view_params(VIEW, seed=0, epoch=index * 0, index=index, view_number=0, height=33, width=33)
     operations, signs = draws.operations[:, :1].copy(), np.array([1, -1, 1, -1, 1, -1])
     operations[:4] = number
     draws = replace(draws, operations=operations, levels=(signs * magnitude)[:, None])
@@ -59,7 +59,7 @@ def test_two_operations_are_applied_in_order() -> None:
     """Check that two operations are applied in the drawn order, and that the input is not modified."""
     crops = pictures(40)
     before, index = crops.clone(), np.arange(40)
-    draws = draw(VIEW, seed=1, epoch=index * 0, index=index, view_number=0, height=33, width=33)
+    draws = draw_view_params(VIEW, seed=1, epoch=index * 0, index=index, view_number=0, height=33, width=33)
     found = randaugment(crops, draws)
     assert torch.equal(crops, before)
     for row in range(40):
@@ -72,9 +72,9 @@ def test_two_operations_are_applied_in_order() -> None:
 def test_views_apply_randaugment_first() -> None:
     """Check that the numba and the torch implementation apply RandAugment before all other augmentations."""
     crops, index = pictures(16), np.arange(16)
-    draws = draw(VIEW, seed=2, epoch=index * 0, index=index, view_number=0, height=33, width=33)
+    draws = draw_view_params(VIEW, seed=2, epoch=index * 0, index=index, view_number=0, height=33, width=33)
     plain = replace(draws, operations=draws.operations[:, :0], levels=draws.levels[:, :0])
-    for views in (augment.views, augment.by_torch):
+    for views in (augment.make_views, augment.make_views_torch):
         expected = views(randaugment(crops, draws), plain, IMAGENET_MEAN, IMAGENET_STD)
         assert torch.equal(views(crops, draws, IMAGENET_MEAN, IMAGENET_STD), expected)
         assert not torch.equal(views(crops, plain, IMAGENET_MEAN, IMAGENET_STD), expected)

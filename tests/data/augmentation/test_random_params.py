@@ -15,7 +15,14 @@ from scipy.stats import chisquare
 from harness.config.declarations import project_root
 from harness.core.from_dict import structure
 from harness.data.augmentation import randaugment
-from harness.data.augmentation.random_params import OPERATIONS, Draws, centre, centre_whole, crop_flip, draw
+from harness.data.augmentation.random_params import (
+    RANDAUGMENT_OPERATIONS,
+    ViewParams,
+    centre_crop_params,
+    crop_flip_view,
+    draw_view_params,
+    largest_square_params,
+)
 from harness.specs.views import View, Views
 
 MANY = 20_000
@@ -28,9 +35,11 @@ RANGES = {
 }
 
 
-def drawn(view: View, index: np.ndarray, *, seed: int = 0, epoch: int = 0, number: int = 0, side: int = 256) -> Draws:
+def drawn(
+    view: View, index: np.ndarray, *, seed: int = 0, epoch: int = 0, number: int = 0, side: int = 256
+) -> ViewParams:
     """Draw the augmentation parameters of the given images for one epoch; all images are square."""
-    return draw(
+    return draw_view_params(
         view,
         seed=seed,
         epoch=np.full_like(index, epoch),
@@ -44,11 +53,11 @@ def drawn(view: View, index: np.ndarray, *, seed: int = 0, epoch: int = 0, numbe
 @given(cuts=st.lists(st.integers(0, 64), max_size=5))
 def test_draws_do_not_depend_on_the_batch(cuts: list[int]) -> None:
     """Check that an image's random augmentation does not depend on its batch, so any number of GPUs can be used."""
-    view = replace(crop_flip((0.08, 1.0), 0.5), jitter=0.8, hue=0.1, blur=0.5, blur_sigma=(0.1, 2.0))
+    view = replace(crop_flip_view((0.08, 1.0), 0.5), jitter=0.8, hue=0.1, blur=0.5, blur_sigma=(0.1, 2.0))
     index = np.random.default_rng(1).permutation(64)
     whole = drawn(view, index)
     parts = [drawn(view, part) for part in np.split(index, sorted(cuts))]
-    for field in fields(Draws):
+    for field in fields(ViewParams):
         joined = np.concatenate([getattr(part, field.name) for part in parts])
         np.testing.assert_array_equal(getattr(whole, field.name), joined)
 
@@ -75,7 +84,7 @@ def test_changing_one_parameter_changes_no_other_draw(second_view: View, changed
     """
     index = np.arange(500)
     base, other = drawn(second_view, index), drawn(replace(second_view, **{changed: 0.0}), index)
-    for field in fields(Draws):
+    for field in fields(ViewParams):
         same = np.array_equal(getattr(base, field.name), getattr(other, field.name))
         assert same == (field.name != changed), field.name
 
@@ -175,8 +184,14 @@ def test_crops_larger_than_the_image_are_clamped(second_view: View) -> None:
 def test_crops_lie_in_the_image(height: int, width: int, index: int) -> None:
     """Check that crops lie inside images of any size, down to a single pixel."""
     images = np.arange(index, index + 50)
-    d = draw(
-        crop_flip((0.08, 1.0), 0.5), seed=0, epoch=images * 0, index=images, view_number=0, height=height, width=width
+    d = draw_view_params(
+        crop_flip_view((0.08, 1.0), 0.5),
+        seed=0,
+        epoch=images * 0,
+        index=images,
+        view_number=0,
+        height=height,
+        width=width,
     )
     assert (d.height >= 1).all()
     assert (d.width >= 1).all()
@@ -199,8 +214,12 @@ def test_images_of_different_sizes(second_view: View) -> None:
     """Check that an image gets the same random crop in a batch with images of other sizes as in a batch of its own."""
     index = np.arange(4)
     sizes = np.array([10, 20, 30, 40])
-    mixed = draw(second_view, seed=0, epoch=index * 0, index=index, view_number=0, height=sizes, width=2 * sizes)
-    one = draw(second_view, seed=0, epoch=index[2:3] * 0, index=index[2:3], view_number=0, height=30, width=60)
+    mixed = draw_view_params(
+        second_view, seed=0, epoch=index * 0, index=index, view_number=0, height=sizes, width=2 * sizes
+    )
+    one = draw_view_params(
+        second_view, seed=0, epoch=index[2:3] * 0, index=index[2:3], view_number=0, height=30, width=60
+    )
     assert (mixed.top[2], mixed.left[2], mixed.height[2], mixed.width[2]) == (
         one.top[0],
         one.left[0],
@@ -211,7 +230,7 @@ def test_images_of_different_sizes(second_view: View) -> None:
 
 def test_linear_evaluation_only_crops_and_flips() -> None:
     """Check that the training views of linear evaluation are only cropped and flipped."""
-    d = drawn(crop_flip((0.08, 1.0), 0.5), np.arange(1000))
+    d = drawn(crop_flip_view((0.08, 1.0), 0.5), np.arange(1000))
     assert not (d.jitter | d.grayscale | d.blur | d.solarize).any()
     assert 0.4 < d.flip.mean() < 0.6
     assert d.height.min() < 128
@@ -222,7 +241,7 @@ def test_the_centre_crop_of_the_evaluation_view() -> None:
 
     The side of the crop is 224/256 of the image's shorter side, rounded down, and the offset is rounded up.
     """
-    d = centre(np.full(3, 500), np.full(3, 375))
+    d = centre_crop_params(np.full(3, 500), np.full(3, 375))
     assert (d.height.tolist(), d.width.tolist()) == ([328] * 3, [328] * 3)
     assert (d.top.tolist(), d.left.tolist()) == ([86] * 3, [24] * 3)
     assert not (d.flip | d.jitter | d.grayscale | d.blur | d.solarize).any()
@@ -231,7 +250,7 @@ def test_the_centre_crop_of_the_evaluation_view() -> None:
 @given(st.integers(1, 2000), st.integers(1, 2000))
 def test_the_centre_crop_for_transfer(height: int, width: int) -> None:
     """Check that the centre crop for transfer tasks is as large as the image's shorter side, and centred."""
-    d = centre_whole(np.array([height]), np.array([width]))
+    d = largest_square_params(np.array([height]), np.array([width]))
     assert d.height.tolist() == d.width.tolist() == [min(height, width)]
     for start, extent in ((int(d.top[0]), height), (int(d.left[0]), width)):
         behind = extent - min(height, width) - start
@@ -241,20 +260,20 @@ def test_the_centre_crop_for_transfer(height: int, width: int) -> None:
 
 def test_all_operations_of_randaugment_are_equally_likely() -> None:
     """Check that all pairs of RandAugment operations are equally likely, with positive and negative strengths."""
-    assert len(randaugment.OPERATIONS) == OPERATIONS
+    assert len(randaugment.OPERATIONS) == RANDAUGMENT_OPERATIONS
     view = named_views("randaugment").first
     d = drawn(view, np.arange(MANY))
     assert d.operations.shape == d.levels.shape == (MANY, 2)
     assert set(np.unique(d.levels)) == {-9, 9}
-    pairs = np.bincount(_pair(d), minlength=(2 * OPERATIONS) ** 2)
+    pairs = np.bincount(_pair(d), minlength=(2 * RANDAUGMENT_OPERATIONS) ** 2)
     assert chisquare(pairs).pvalue > 1e-6
     one = drawn(replace(view, operations=1), np.arange(MANY))
     assert np.array_equal(one.operations, d.operations[:, :1])
     assert drawn(replace(view, operations=0), np.arange(MANY)).operations.shape == (MANY, 0)
 
 
-def _pair(d: Draws) -> np.ndarray:
+def _pair(d: ViewParams) -> np.ndarray:
     """Encode the two RandAugment operations of each image, with their signs, as a single number."""
     first, second = (2 * d.operations + (d.levels > 0)).T
-    paired: np.ndarray = 2 * OPERATIONS * first + second
+    paired: np.ndarray = 2 * RANDAUGMENT_OPERATIONS * first + second
     return paired

@@ -12,11 +12,19 @@ import torch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.data.loading.depth_frames import CentralFrame, DrawIndex, Frame, Frames, RandomFrame, cut, recoloured
+from harness.data.loading.depth_frames import (
+    DepthBatch,
+    DepthFrame,
+    DepthTestTransform,
+    DepthTrainTransform,
+    DrawIndex,
+    jitter_colours,
+    resize_and_crop,
+)
 from harness.data.storage.targets import encode_depth
 
 CPU = torch.device("cpu")
-PAPER = RandomFrame(
+PAPER = DepthTrainTransform(
     frame=(240, 320),
     crop=(228, 304),
     flip=0.5,
@@ -40,7 +48,7 @@ def test_the_frames_of_the_paper() -> None:
     Each resulting pixel is the mean of four original pixels, and each resulting depth is one of four original depths.
     """
     pixels, depth = scene(480, 640)
-    frame = CentralFrame((240, 320), (228, 304))(0, 7, torch.from_numpy(pixels), encode_depth(depth))
+    frame = DepthTestTransform((240, 320), (228, 304))(0, 7, torch.from_numpy(pixels), encode_depth(depth))
     assert frame.number == 7
     assert frame.colours is None
     means = pixels.reshape(240, 2, 320, 2, 3).mean((1, 3))[6:234, 8:312]
@@ -57,7 +65,7 @@ def test_depths_are_never_averaged(old: tuple[int, int], new: tuple[int, int], d
     height, width = (data.draw(st.integers(1, side)) for side in new)
     pixels, depth = scene(*old)
     depth[::2, ::3], depth[1::3] = 0, np.nan
-    image, found = cut(torch.from_numpy(pixels), depth, new, (height, width))
+    image, found = resize_and_crop(torch.from_numpy(pixels), depth, new, (height, width))
     assert tuple(found.shape) == (height, width) == tuple(image.shape[:2])
     for y, x in np.ndindex(height, width):
         centre = (Fraction(2 * (y + (new[0] - height) // 2) + 1, 2), Fraction(2 * (x + (new[1] - width) // 2) + 1, 2))
@@ -71,7 +79,7 @@ def test_pixels_and_depths_are_mirrored_together() -> None:
     pixels = torch.from_numpy(np.repeat(depth[..., None].astype(np.uint8), 3, axis=2))
     seen = set()
     for epoch in range(8):
-        frame = RandomFrame((30, 40), (20, 30), 0.5, 0.0, 0.0, (1.0, 1.0), 0.0, seed=1)(
+        frame = DepthTrainTransform((30, 40), (20, 30), 0.5, 0.0, 0.0, (1.0, 1.0), 0.0, seed=1)(
             epoch, 5, pixels, encode_depth(depth)
         )
         assert torch.equal(frame.pixels[..., 0].float(), frame.depth)
@@ -81,7 +89,7 @@ def test_pixels_and_depths_are_mirrored_together() -> None:
     assert seen == {straight, straight[::-1]}
 
 
-def drawn(frame: RandomFrame, epochs: range, numbers: range) -> np.ndarray:
+def drawn(frame: DepthTrainTransform, epochs: range, numbers: range) -> np.ndarray:
     """Return one row for each image and epoch: whether the image was mirrored, and its colour changes."""
     pixels, depth = torch.zeros(4, 8, 3, dtype=torch.uint8), np.tile(np.arange(1, 9, dtype=np.float32), (4, 1))
     rows = []
@@ -93,7 +101,7 @@ def drawn(frame: RandomFrame, epochs: range, numbers: range) -> np.ndarray:
     return np.array(rows)
 
 
-SMALL = RandomFrame((4, 8), (4, 8), 0.5, 0.3, 0.1255, (0.5, 1.5), 0.2, seed=3)
+SMALL = DepthTrainTransform((4, 8), (4, 8), 0.5, 0.3, 0.1255, (0.5, 1.5), 0.2, seed=3)
 
 
 def test_probabilities_and_ranges_of_the_draws() -> None:
@@ -114,7 +122,7 @@ def test_draws_depend_only_on_the_image_and_the_epoch() -> None:
     found = drawn(SMALL, range(2), range(20))
     assert np.array_equal(found, drawn(SMALL, range(2), range(20)))
     assert len(np.unique(found[:, 2])) == 40
-    other = drawn(RandomFrame((4, 8), (4, 8), 0.5, 0.9, 0.1255, (0.2, 3.0), 0.2, seed=3), range(2), range(20))
+    other = drawn(DepthTrainTransform((4, 8), (4, 8), 0.5, 0.9, 0.1255, (0.2, 3.0), 0.2, seed=3), range(2), range(20))
     assert np.array_equal(found[:, [0, 2, 4]], other[:, [0, 2, 4]])
     assert [slot.name for slot in DrawIndex] == ["FLIP", "GRAYSCALE", "BRIGHTNESS", "SATURATION", "HUE"]
 
@@ -135,7 +143,7 @@ def test_colour_operations_equal_colorsys() -> None:
     colours = np.stack(
         [np.arange(6) % 2, rng.uniform(-0.3, 0.3, 6), rng.uniform(0, 3, 6), rng.uniform(-0.5, 0.5, 6)], 1
     )
-    found = recoloured(torch.from_numpy(x), torch.from_numpy(colours)).numpy()
+    found = jitter_colours(torch.from_numpy(x), torch.from_numpy(colours)).numpy()
     for image, made, (grey, brightness, factor, turn) in zip(x, found, colours, strict=True):
         for y, column in np.ndindex(4, 5):
             wanted = by_hand(image[:, y, column], bool(grey), brightness, factor, turn)
@@ -147,11 +155,11 @@ def test_images_are_normalised_last() -> None:
     pixels = torch.tensor([[[255, 102, 51]]], dtype=torch.uint8)
     depth = torch.ones(1, 1)
     mean, std = (0.5, 0.25, 0.1), (0.2, 0.5, 0.1)
-    plain = Frames.of([Frame(4, pixels, depth), Frame(9, pixels, depth)], CPU)
+    plain = DepthBatch.stack([DepthFrame(4, pixels, depth), DepthFrame(9, pixels, depth)], CPU)
     assert plain.numbers.tolist() == [4, 9]
     wanted = [(1.0 - 0.5) / 0.2, (0.4 - 0.25) / 0.5, (0.2 - 0.1) / 0.1]
-    assert plain.images(mean, std, torch.float64)[1, :, 0, 0].tolist() == pytest.approx(wanted)
-    bright = [Frame(one, pixels, depth, (0.0, 0.1 * one, 1.0, 0.0)) for one in (0, 1)]
-    made = Frames.of(bright, CPU).images(mean, std, torch.float64)[..., 0, 0]
+    assert plain.normalized_images(mean, std, torch.float64)[1, :, 0, 0].tolist() == pytest.approx(wanted)
+    bright = [DepthFrame(one, pixels, depth, (0.0, 0.1 * one, 1.0, 0.0)) for one in (0, 1)]
+    made = DepthBatch.stack(bright, CPU).normalized_images(mean, std, torch.float64)[..., 0, 0]
     assert made[0].tolist() == pytest.approx(wanted)
     assert made[1].tolist() == pytest.approx([wanted[0], wanted[1] + 0.1 / 0.5, wanted[2] + 0.1 / 0.1])

@@ -17,14 +17,14 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from harness.core.errors import DataError
-from harness.data.augmentation.random_params import Draws, centre, draw
-from harness.data.loading.batch import Batch, Drawer
+from harness.data.augmentation.random_params import ViewParams, centre_crop_params, draw_view_params
+from harness.data.loading.batch import Batch, DrawViewParams
 from harness.data.loading.loader import Loader
 from harness.data.loading.memory_reader import MemoryReader
-from harness.data.loading.sampler import Stream
+from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.loading.torch_reader import TorchReader
-from harness.data.raw_files.synthetic import jpeg, picture
-from harness.data.storage.beton import Beton, Sample, write
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
+from harness.data.storage.beton import Beton, Sample, write_beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import View
 
@@ -35,8 +35,8 @@ BATCH, SIZE, IMAGES = 16, 32, 100
 def samples(count: int, break_at: int | None = None) -> Iterator[Sample]:
     """Yield generated photographs of different sizes as JPEGs; the one with the number `break_at` is truncated."""
     for number in range(count):
-        pixels = picture(number % 5, number)
-        data = jpeg(pixels)
+        pixels = generate_picture(number % 5, number)
+        data = encode_jpeg(pixels)
         data = data[: len(data) // 2] if number == break_at else data
         yield Sample(data, b"", number % 5, 1000 + number, *pixels.shape[:2])
 
@@ -45,7 +45,7 @@ def samples(count: int, break_at: int | None = None) -> Iterator[Sample]:
 def photos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a .beton file of JPEGs."""
     path = tmp_path_factory.mktemp("photos") / "train.beton"
-    write(path, "jpeg", samples(IMAGES), IMAGES)
+    write_beton(path, "jpeg", samples(IMAGES), IMAGES)
     return path
 
 
@@ -57,12 +57,14 @@ def loader(photos: Path) -> Iterator[Loader]:
 
 
 @pytest.fixture
-def drawer(second_view: View) -> Drawer:
+def draw_params(second_view: View) -> DrawViewParams:
     """Return a function that draws augmentation parameters for two views, which depend only on the image's number."""
 
-    def drawn(_part: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[Draws, ...]:
+    def drawn(_part: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams, ...]:
         first, second = (
-            draw(second_view, seed=0, epoch=0 * index, index=index, view_number=number, height=height, width=width)
+            draw_view_params(
+                second_view, seed=0, epoch=0 * index, index=index, view_number=number, height=height, width=width
+            )
             for number in (0, 1)
         )
         return first, second
@@ -83,7 +85,7 @@ def joined(batches: list[Batch]) -> torch.Tensor:
 def test_which_back_end_is_used(loader: Loader, photos: Path, digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check which loaders use FFCV, because the other tests compare loading with and without FFCV."""
     assert type(loader._reader).__name__ == "FfcvReader"
-    assert isinstance(Loader(digits.beton("test"), BATCH, SIZE)._reader, MemoryReader)
+    assert isinstance(Loader(digits.beton_path("test"), BATCH, SIZE)._reader, MemoryReader)
     monkeypatch.setitem(sys.modules, "ffcv", None)
     monkeypatch.delitem(sys.modules, "harness.data.loading.ffcv_reader", raising=False)
     assert isinstance(Loader(photos, BATCH, SIZE)._reader, TorchReader)
@@ -92,15 +94,15 @@ def test_which_back_end_is_used(loader: Loader, photos: Path, digits: Dataset, m
 @settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(order=st.lists(st.integers(0, IMAGES - 1), max_size=3 * BATCH + 1))
 def test_ffcv_and_plain_torch_give_the_same_batches(
-    loader: Loader, photos: Path, drawer: Drawer, order: list[int]
+    loader: Loader, photos: Path, draw_params: DrawViewParams, order: list[int]
 ) -> None:
     """Check that batches are the same with and without FFCV, for any sequence of images.
 
     FFCV and our own reader use different builds of libjpeg-turbo, so pixel values may differ by 1.
     """
     plain = TorchReader(Beton(photos), 2)
-    ours = list(plain.batches(np.array(order, dtype=np.int64), BATCH, SIZE, drawer))
-    theirs = list(loader.batches(np.array(order), drawer))
+    ours = list(plain.batches(np.array(order, dtype=np.int64), BATCH, SIZE, draw_params))
+    theirs = list(loader.batches(np.array(order), draw_params))
     plain.close()
     assert len(ours) == len(theirs) == -(-len(order) // BATCH)
     for a, b in zip(ours, theirs, strict=True):
@@ -108,41 +110,49 @@ def test_ffcv_and_plain_torch_give_the_same_batches(
         assert torch.equal(a.index, b.index)
         assert torch.equal(a.label, b.label)
         assert (a.pixels.int() - b.pixels.int()).abs().max() <= 1
-        assert len(a.crops) == len(b.draws) == 2
+        assert len(a.crops) == len(b.view_params) == 2
     assert [int(i) - 1000 for batch in theirs for i in batch.index] == order
     assert [i for batch in theirs for i in batch.offset] == list(range(len(order)))
 
 
-def test_without_numba_the_crops_are_the_same(photos: Path, drawer: Drawer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_numba_the_crops_are_the_same(
+    photos: Path, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that crops computed with and without numba differ by at most 1 in each pixel value."""
     order = np.arange(BATCH)
-    compiled = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, drawer))
-    monkeypatch.setattr("harness.data.augmentation.crop._compiled_crop", lambda: None)
-    bare = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, drawer))
+    compiled = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
+    monkeypatch.setattr("harness.data.augmentation.crop._numba_crop_batch", lambda: None)
+    bare = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
     assert (compiled.pixels.int() - bare.pixels.int()).abs().max() <= 1
 
 
-def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(digits: Dataset, drawer: Drawer) -> None:
+def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(
+    digits: Dataset, draw_params: DrawViewParams
+) -> None:
     """Check that uncompressed images give the same crops whether they are read from memory or through FFCV."""
     from harness.data.loading.ffcv_reader import FfcvReader  # noqa: PLC0415 - imports FFCV
 
-    beton, order = Beton(digits.beton("test")), np.random.default_rng(0).integers(0, 500, 3 * BATCH)
-    resident = MemoryReader(beton, torch.device("cpu")).batches(order, BATCH, SIZE, drawer)
-    streamed = FfcvReader(beton, 1).batches(order, BATCH, SIZE, drawer)
+    beton, order = Beton(digits.beton_path("test")), np.random.default_rng(0).integers(0, 500, 3 * BATCH)
+    resident = MemoryReader(beton, torch.device("cpu")).batches(order, BATCH, SIZE, draw_params)
+    streamed = FfcvReader(beton, 1).batches(order, BATCH, SIZE, draw_params)
     assert torch.equal(joined(list(resident)), joined(list(streamed)))
 
 
-def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, drawer: Drawer) -> None:
+def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
     """Check that a batch that is kept does not change when FFCV reuses its buffers."""
     order = np.random.default_rng(0).integers(0, IMAGES, 20 * BATCH)
-    kept, alone = list(loader.batches(order, drawer)), TorchReader(Beton(photos), 2)
-    expected = torch.cat([batch.pixels.clone() for batch in alone.batches(order, BATCH, SIZE, drawer)])
+    kept, alone = list(loader.batches(order, draw_params)), TorchReader(Beton(photos), 2)
+    expected = torch.cat([batch.pixels.clone() for batch in alone.batches(order, BATCH, SIZE, draw_params)])
     assert (joined(kept).int() - expected.int()).abs().max() <= 1
 
 
 def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: View) -> None:
     """Check that each update gets the same views for any number of ranks, and after a resumption."""
-    stream, updates, batch = Stream(IMAGES, seed=3), 9, 12  # these updates need 108 images, more than one epoch has
+    stream, updates, batch = (
+        ShuffledEpochs(IMAGES, seed=3),
+        9,
+        12,
+    )  # these updates need 108 images, more than one epoch has
 
     def seen(world: int, first: int) -> torch.Tensor:
         """Return the crops of update `first` and all later updates, joined over the ranks."""
@@ -152,9 +162,11 @@ def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: 
         positions = np.arange(first * batch, updates * batch).reshape(-1, world, batch // world)[:, rank].reshape(-1)
         epochs, offsets = stream.locate(positions)
 
-        def drawn(part: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[Draws, ...]:
+        def drawn(part: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams, ...]:
             epoch = epochs[part.start : part.stop]
-            view = draw(second_view, seed=3, epoch=epoch, index=index, view_number=0, height=height, width=width)
+            view = draw_view_params(
+                second_view, seed=3, epoch=epoch, index=index, view_number=0, height=height, width=width
+            )
             return (view,)
 
         with Loader(photos, batch // world, SIZE) as loader:
@@ -166,39 +178,39 @@ def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: 
         assert torch.equal(seen(world, 5), alone[5:])
 
 
-def test_a_loader_reads_several_orders(loader: Loader, drawer: Drawer) -> None:
+def test_a_loader_reads_several_orders(loader: Loader, draw_params: DrawViewParams) -> None:
     """Check that a loader can read several sequences of images one after the other, and two at the same time."""
-    first, second = loader.batches(np.arange(0, 50), drawer), loader.batches(np.arange(50, 100), drawer)
+    first, second = loader.batches(np.arange(0, 50), draw_params), loader.batches(np.arange(50, 100), draw_params)
     pairs = list(zip(first, second, strict=True))
     assert [int(i) for a, _ in pairs for i in a.index] == list(range(1000, 1050))
     assert [int(i) for _, b in pairs for i in b.index] == list(range(1050, 1100))
 
 
-def test_leaving_a_loop_early_ends_the_thread(loader: Loader, drawer: Drawer) -> None:
+def test_leaving_a_loop_early_ends_the_thread(loader: Loader, draw_params: DrawViewParams) -> None:
     """Check that leaving a loop over batches early ends the reading thread."""
     for _ in range(3):
-        for _batch in loader.batches(np.arange(IMAGES), drawer):
+        for _batch in loader.batches(np.arange(IMAGES), draw_params):
             break
     assert threads() == 0
 
 
-def test_closing_the_loader_ends_its_threads(photos: Path, drawer: Drawer) -> None:
+def test_closing_the_loader_ends_its_threads(photos: Path, draw_params: DrawViewParams) -> None:
     """Check that closing the loader ends its threads even if an iterator is still referenced."""
     loader = Loader(photos, BATCH, SIZE)
-    held = loader.batches(np.tile(np.arange(IMAGES), 20), drawer)
+    held = loader.batches(np.tile(np.arange(IMAGES), 20), draw_params)
     next(held)
     assert threads() == 1
     loader.close()
     assert threads() == 0
 
 
-def test_an_exception_in_a_thread_is_raised_in_the_caller(loader: Loader, drawer: Drawer) -> None:
+def test_an_exception_in_a_thread_is_raised_in_the_caller(loader: Loader, draw_params: DrawViewParams) -> None:
     """Check that an exception in FFCV's pipeline is raised in the caller, which would otherwise wait for ever."""
 
-    def failing(part: range, *rest: Any) -> tuple[Draws, ...]:
+    def failing(part: range, *rest: Any) -> tuple[ViewParams, ...]:
         if part.start >= 2 * BATCH:
             raise RuntimeError("a broken draw")
-        return drawer(part, *rest)
+        return draw_params(part, *rest)
 
     seen = []
     with pytest.raises(DataError, match=r"train\.beton: reading failed: RuntimeError: a broken draw"):
@@ -207,18 +219,20 @@ def test_an_exception_in_a_thread_is_raised_in_the_caller(loader: Loader, drawer
 
 
 @pytest.mark.parametrize("back_end", ["ffcv", "plain"])
-def test_a_broken_jpeg_is_named(tmp_path: Path, drawer: Drawer, back_end: str) -> None:
+def test_a_broken_jpeg_is_named(tmp_path: Path, draw_params: DrawViewParams, back_end: str) -> None:
     """Check that a truncated JPEG is an error that names the image; FFCV would return a black image."""
     path = tmp_path / "train.beton"
-    write(path, "jpeg", samples(20, break_at=7), 20)
+    write_beton(path, "jpeg", samples(20, break_at=7), 20)
     plain, ffcv = TorchReader(Beton(path), 1), Loader(path, BATCH, SIZE)
     order = np.arange(20)
-    batches = ffcv.batches(order, drawer) if back_end == "ffcv" else plain.batches(order, BATCH, SIZE, drawer)
+    batches = ffcv.batches(order, draw_params) if back_end == "ffcv" else plain.batches(order, BATCH, SIZE, draw_params)
     with pytest.raises(DataError, match=r"train\.beton: image 1007 cannot be decoded.*--check"):
         list(batches)
 
 
-def test_reading_ends_after_a_timeout(loader: Loader, monkeypatch: pytest.MonkeyPatch, drawer: Drawer) -> None:
+def test_reading_ends_after_a_timeout(
+    loader: Loader, monkeypatch: pytest.MonkeyPatch, draw_params: DrawViewParams
+) -> None:
     """Check that reading ends with an error after a timeout if storage does not respond."""
     compiled = sys.modules["harness.data.loading.ffcv_reader"]
     awake = threading.Event()
@@ -227,22 +241,22 @@ def test_reading_ends_after_a_timeout(loader: Loader, monkeypatch: pytest.Monkey
         awake.wait()
         return SimpleNamespace(shares=())
 
-    monkeypatch.setattr(compiled, "PATIENCE", 0.2)
-    monkeypatch.setattr(compiled, "FAREWELL", 0.2)
-    monkeypatch.setattr(compiled.Epoch, "_begin", hang)
+    monkeypatch.setattr(compiled, "BATCH_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(compiled, "JOIN_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(compiled.PrefetchThread, "_start_batch", hang)
     with pytest.raises(DataError, match="no batch came"):
-        next(loader.batches(np.arange(IMAGES), drawer))
+        next(loader.batches(np.arange(IMAGES), draw_params))
     awake.set()
 
 
 @pytest.mark.parametrize("threads", [1, 64])
-def test_ffcv_does_not_change_the_threads_of_torch(photos: Path, drawer: Drawer, threads: int) -> None:
+def test_ffcv_does_not_change_the_threads_of_torch(photos: Path, draw_params: DrawViewParams, threads: int) -> None:
     """Check that FFCV does not change torch's number of threads, and that more threads than cores are accepted."""
     before = torch.get_num_threads()
     try:
         torch.set_num_threads(2)
         with Loader(photos, BATCH, SIZE, threads=threads) as loader:
-            assert sum(len(batch.label) for batch in loader.batches(np.arange(IMAGES), drawer)) == IMAGES
+            assert sum(len(batch.label) for batch in loader.batches(np.arange(IMAGES), draw_params)) == IMAGES
         assert torch.get_num_threads() == 2
     finally:
         torch.set_num_threads(before)
@@ -258,15 +272,15 @@ def test_ffcv_does_not_start_the_threads_of_numba() -> None:
 
 def test_the_draws_determine_the_number_of_views(loader: Loader) -> None:
     """Check that the loader returns one view of each image if it gets augmentation parameters for only one view."""
-    (batch,) = loader.batches(np.arange(5), lambda _part, _index, height, width: (centre(height, width),))
+    (batch,) = loader.batches(np.arange(5), lambda _part, _index, height, width: (centre_crop_params(height, width),))
     assert batch.pixels.shape == (5, 1, SIZE, SIZE, 3)
 
 
 @pytest.mark.parametrize("order", [[IMAGES], [-1], [0, 1, 10**9]])
-def test_positions_outside_the_file_are_refused(loader: Loader, drawer: Drawer, order: list[int]) -> None:
+def test_positions_outside_the_file_are_refused(loader: Loader, draw_params: DrawViewParams, order: list[int]) -> None:
     """Check that image positions outside the file are refused; compiled code would read unrelated memory."""
     with pytest.raises(DataError, match="holds 100 images"):
-        loader.batches(np.array(order), drawer)
+        loader.batches(np.array(order), draw_params)
 
 
 def test_a_broken_file_is_refused(photos: Path, tmp_path: Path) -> None:

@@ -12,7 +12,14 @@ from hypothesis import strategies as st
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.data.loading.segmentation_crops import CentralCrop, MaskCrop, MaskCrops, RandomCrop, cut, mirrored
+from harness.data.loading.segmentation_crops import (
+    MaskBatch,
+    MaskCrop,
+    SegmentationTestTransform,
+    SegmentationTrainTransform,
+    flip_horizontally,
+    scale_and_crop,
+)
 from harness.data.storage.targets import VOID, encode_mask
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
@@ -53,7 +60,7 @@ def test_every_pixel_of_a_crop(
     """
     pixels, mask = image(*sides)
     corner = tuple(round(each * (long - size)) for each, long in zip(u, scaled, strict=True))
-    crop = cut(7, pixels, mask, scaled, corner, size)
+    crop = scale_and_crop(7, pixels, mask, scaled, corner, size)
     top, bottom, left, right = crop.inside
     for row in range(size):
         for column in range(size):
@@ -75,7 +82,7 @@ def test_every_pixel_of_a_crop(
 
 def drawn(size: int, sides: tuple[int, int], **changes: object) -> list[MaskCrop]:
     """Return the random crops that one image gets in 200 epochs."""
-    make = RandomCrop(**{"size": size, "scales": (0.5, 2.0), "flip": 0.5, "seed": 1, **changes})  # type: ignore[arg-type]
+    make = SegmentationTrainTransform(**{"size": size, "scales": (0.5, 2.0), "flip": 0.5, "seed": 1, **changes})  # type: ignore[arg-type]
     pixels, mask = image(*sides)
     return [make(epoch, 3, pixels, encode_mask(mask)) for epoch in range(200)]
 
@@ -100,7 +107,7 @@ def test_all_positions_of_the_crop_are_equally_likely(size: int, side: int) -> N
     """Check that all positions of the crop are equally likely, and that the crop has no unnecessary padding."""
     pixels = torch.arange(1, 1 + side, dtype=torch.uint8)[:, None, None].expand(side, side, 3)
     mask = np.zeros((side, side), np.uint8)
-    make = RandomCrop(size=size, scales=(1.0, 1.0), flip=0.0, seed=0)
+    make = SegmentationTrainTransform(size=size, scales=(1.0, 1.0), flip=0.0, seed=0)
     starts = []
     for number in range(400):
         crop = make(0, number, pixels, encode_mask(mask))
@@ -117,7 +124,7 @@ def test_a_flip_mirrors_pixels_mask_and_padding() -> None:
     for plain, flipped in zip(drawn(50, (40, 30), flip=0.0), drawn(50, (40, 30), flip=1.0), strict=True):
         assert torch.equal(flipped.pixels, plain.pixels.flip(1))
         assert torch.equal(flipped.mask, plain.mask.flip(1))
-        assert flipped.inside == mirrored(plain).inside
+        assert flipped.inside == flip_horizontally(plain).inside
         _, _, left, right = flipped.inside
         assert (flipped.mask[:, left:right] != VOID).any(0).all()
         assert (flipped.mask[:, :left] == VOID).all()
@@ -134,7 +141,7 @@ def test_draws_depend_only_on_seed_epoch_and_image() -> None:
     pixels, mask = image(30, 30)
 
     def make(seed: int, epoch: int, number: int) -> MaskCrop:
-        return RandomCrop(20, (0.5, 2.0), 0.5, seed)(epoch, number, pixels, encode_mask(mask))
+        return SegmentationTrainTransform(20, (0.5, 2.0), 0.5, seed)(epoch, number, pixels, encode_mask(mask))
 
     assert torch.equal(make(0, 1, 2).pixels, make(0, 1, 2).pixels)
     for other in ((1, 1, 2), (0, 2, 2), (0, 1, 3)):
@@ -144,7 +151,7 @@ def test_draws_depend_only_on_seed_epoch_and_image() -> None:
 def test_the_central_crop_contains_a_whole_voc_image() -> None:
     """Check that the central crop of 513 pixels contains the whole VOC image, which has at most 500 pixels a side."""
     pixels, mask = image(375, 500)
-    crop = CentralCrop(513)(0, 1, pixels, encode_mask(mask))
+    crop = SegmentationTestTransform(513)(0, 1, pixels, encode_mask(mask))
     top, bottom, left, right = crop.inside
     assert (top, bottom, left, right) == (69, 444, 7, 507)
     assert torch.equal(crop.pixels[top:bottom, left:right], pixels)
@@ -155,7 +162,7 @@ def test_the_central_crop_contains_a_whole_voc_image() -> None:
 def test_the_central_crop_of_a_larger_image() -> None:
     """Check that an image larger than the crop is cropped at its centre, to within a pixel."""
     pixels, mask = image(9, 12)
-    crop = CentralCrop(5)(0, 1, pixels, encode_mask(mask))
+    crop = SegmentationTestTransform(5)(0, 1, pixels, encode_mask(mask))
     assert torch.equal(crop.pixels, pixels[2:7, 3:8])
     assert np.array_equal(crop.mask.numpy(), mask[2:7, 3:8])
     assert crop.inside == (0, 5, 0, 5)
@@ -163,10 +170,12 @@ def test_the_central_crop_of_a_larger_image() -> None:
 
 def test_the_padding_is_0_after_normalisation() -> None:
     """Check that padding is exactly 0 after normalisation, and that the pixels of the image are normalised as usual."""
-    crops = [CentralCrop(16)(0, number, *_encoded(*sides)) for number, sides in enumerate([(8, 12), (20, 9)])]
-    batch = MaskCrops.of(crops, CPU)
+    crops = [
+        SegmentationTestTransform(16)(0, number, *_encoded(*sides)) for number, sides in enumerate([(8, 12), (20, 9)])
+    ]
+    batch = MaskBatch.stack(crops, CPU)
     assert batch.numbers.tolist() == [0, 1]
-    images = batch.images(IMAGENET_MEAN, IMAGENET_STD, torch.float64)
+    images = batch.normalized_images(IMAGENET_MEAN, IMAGENET_STD, torch.float64)
     assert (images.shape, images.dtype) == ((2, 3, 16, 16), torch.float64)
     for one, crop in zip(images, crops, strict=True):
         top, bottom, left, right = crop.inside

@@ -38,9 +38,9 @@ def test_a_change_in_any_source_file_discards_the_cache(monkeypatch: pytest.Monk
     from harness.data.native import jit_cache  # noqa: PLC0415
 
     codegen = cpu_target.target_context.codegen()
-    cache = crop_numba.crop._cache
+    cache = crop_numba.crop_and_resize._cache
     before = cache._index_key((), codegen)
-    monkeypatch.setattr(jit_cache, "VERSION", "another")
+    monkeypatch.setattr(jit_cache, "SOURCES_SHA256", "another")
     assert cache._index_key((), codegen) != before
     room = Path(jit_cache.__file__).parents[1]
     users = {str(path.relative_to(room)) for path in room.rglob("*.py") if "@kernel" in path.read_text()}

@@ -39,21 +39,21 @@ WHOLE = jpeg(photo(61, 83))
 def test_pixels_equal_pil(options: dict, shape: tuple[int, int]) -> None:
     """Check that pixels equal PIL's, which requires the exact DCT and smooth chroma upsampling."""
     data = jpeg(photo(*shape, 3).reshape(*shape, 3), **options)
-    np.testing.assert_array_equal(turbojpeg.read(data), np.asarray(Image.open(io.BytesIO(data))))
+    np.testing.assert_array_equal(turbojpeg.decode_rgb(data), np.asarray(Image.open(io.BytesIO(data))))
 
 
 def test_a_grey_file_has_three_equal_channels() -> None:
     """Check that grey images, which occur in ImageNet, get three equal channels."""
     data = jpeg(photo(30, 40, 1))
     expected = np.asarray(Image.open(io.BytesIO(data)).convert("RGB"))
-    np.testing.assert_array_equal(turbojpeg.read(data), expected)
+    np.testing.assert_array_equal(turbojpeg.decode_rgb(data), expected)
 
 
 @pytest.mark.parametrize("part", [0.0, 0.01, 0.2, 0.5, 0.9, 0.99, 0.9999])
 def test_a_truncated_file_is_refused(part: float) -> None:
     """Check that a truncated file is refused, since the lower part of its image is missing."""
     with pytest.raises(DataError, match="cannot be decoded as JPEG"):
-        turbojpeg.read(WHOLE[: int(part * len(WHOLE))])
+        turbojpeg.decode_rgb(WHOLE[: int(part * len(WHOLE))])
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_a_truncated_file_is_refused(part: float) -> None:
 def test_damaged_data_is_refused(data: bytes) -> None:
     """Check that damaged data is refused; some decoders would continue with arbitrary memory content."""
     with pytest.raises(DataError, match="cannot be decoded as JPEG"):
-        turbojpeg.read(data)
+        turbojpeg.decode_rgb(data)
 
 
 def test_cmyk_files_are_refused() -> None:
@@ -78,42 +78,42 @@ def test_cmyk_files_are_refused() -> None:
     file = io.BytesIO()
     Image.new("CMYK", (20, 20)).save(file, "JPEG")
     with pytest.raises(DataError, match="color conversion"):
-        turbojpeg.read(file.getvalue())
+        turbojpeg.decode_rgb(file.getvalue())
 
 
 def test_harmless_warnings_are_ignored() -> None:
     """Check that harmless warnings are ignored, such as extra bytes or an unknown JFIF version."""
-    expected = turbojpeg.read(WHOLE)
+    expected = turbojpeg.decode_rgb(WHOLE)
     extraneous = WHOLE[:-2] + b"\x00\x12\x34\x56" + WHOLE[-2:]
     revision = bytearray(WHOLE)
     revision[WHOLE.index(b"JFIF\0") + 5] = 7
     for data in (extraneous, bytes(revision), WHOLE + b"appended"):
-        np.testing.assert_array_equal(turbojpeg.read(data), expected)
+        np.testing.assert_array_equal(turbojpeg.decode_rgb(data), expected)
     with pytest.raises(DataError):  # truncated, but libjpeg reports only the first, harmless warning
-        turbojpeg.read(bytes(revision[:-500]))
+        turbojpeg.decode_rgb(bytes(revision[:-500]))
 
 
 def test_a_file_of_another_size_is_refused() -> None:
     """Check that an image of unexpected height or width is refused; libjpeg-turbo would scale the image down."""
-    handle, data, out = turbojpeg.make_handle(), np.frombuffer(WHOLE, np.uint8), np.empty(4 * 61 * 83, np.uint8)
-    assert turbojpeg.size(handle, data) == (61, 83)
+    handle, data, out = turbojpeg.create_decoder(), np.frombuffer(WHOLE, np.uint8), np.empty(4 * 61 * 83, np.uint8)
+    assert turbojpeg.read_size(handle, data) == (61, 83)
     assert turbojpeg.decode(handle, data, 61, 83, out) == 0
     for height, width in ((61, 82), (60, 83), (31, 42)):
-        assert turbojpeg.decode(handle, data, height, width, out) == turbojpeg.OTHER_SIZE
-        assert "size" in turbojpeg.complaint(handle, turbojpeg.OTHER_SIZE)
+        assert turbojpeg.decode(handle, data, height, width, out) == turbojpeg.STATUS_WRONG_SIZE
+        assert "size" in turbojpeg.error_message(handle, turbojpeg.STATUS_WRONG_SIZE)
     with pytest.raises(ValueError, match="smaller"):
         turbojpeg.decode(handle, data, 61, 83, out[:-1])
-    turbojpeg.free_handle(handle)
+    turbojpeg.destroy_decoder(handle)
 
 
 def test_a_decoder_can_be_used_after_a_damaged_file() -> None:
     """Check that a decoder can be used again after a damaged file."""
-    handle, out = turbojpeg.make_handle(), np.empty(4 * 61 * 83, np.uint8)
+    handle, out = turbojpeg.create_decoder(), np.empty(4 * 61 * 83, np.uint8)
     broken, whole = (np.frombuffer(data, np.uint8) for data in (WHOLE[: len(WHOLE) // 2], WHOLE))
-    assert turbojpeg.decode(handle, broken, 61, 83, out) == turbojpeg.BROKEN
+    assert turbojpeg.decode(handle, broken, 61, 83, out) == turbojpeg.STATUS_BROKEN
     assert turbojpeg.decode(handle, whole, 61, 83, out) == 0
-    np.testing.assert_array_equal(out.reshape(61, 83, 4)[..., :3], turbojpeg.read(WHOLE))
-    turbojpeg.free_handle(handle)
+    np.testing.assert_array_equal(out.reshape(61, 83, 4)[..., :3], turbojpeg.decode_rgb(WHOLE))
+    turbojpeg.destroy_decoder(handle)
 
 
 @pytest.mark.slow
@@ -130,6 +130,6 @@ def test_a_second_process_uses_the_cached_code(tmp_path: Path) -> None:
         subprocess.run([sys.executable, "-c", code, image], env=environment, capture_output=True, text=True, check=True)
         for _ in range(2)
     )
-    total = int(turbojpeg.read(WHOLE).sum())
+    total = int(turbojpeg.decode_rgb(WHOLE).sum())
     assert first.stdout.split() == [str(total), "1"]
     assert second.stdout.split() == [str(total), "0"]

@@ -8,8 +8,8 @@ import pytest
 
 from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS, find_reader, original_name
-from harness.data.preparation.check_source import examine
-from harness.data.storage.dataset_names import facts_of
+from harness.data.preparation.check_source import check_source
+from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import DATASETS, LONGEST_SIDES, REAL, STAND_IN, STAND_IN_PER_CLASS
 
@@ -30,15 +30,15 @@ def test_every_reader_exists(name: str) -> None:
     reader = READERS[name]
     assert all((reader.TITLE, reader.LAYOUT, reader.WHERE))
     with pytest.raises(DataError):
-        reader.read(Path("/nowhere"), facts_of(name))
+        reader.read(Path("/nowhere"), dataset_facts(name))
 
 
 @pytest.mark.parametrize("name", ["aircraft", "cifar100", "voc2012"])
 def test_a_stand_in_uses_the_reader_of_the_real_dataset(name: str, tmp_path: Path) -> None:
     """Check that the reader of a real dataset can read a small generated dataset, which has the declared size."""
-    reader, facts = find_reader(name + STAND_IN), facts_of(name + STAND_IN)
+    reader, facts = find_reader(name + STAND_IN), dataset_facts(name + STAND_IN)
     reader.write_stand_in(tmp_path, facts)
     source = reader.read(tmp_path, facts)
-    examine(name, source, facts)
+    check_source(name, source, facts)
     for split in SPLITS:
         assert len(source.splits[split]) == STAND_IN_PER_CLASS[split] * facts.classes == facts.images(split)

@@ -19,16 +19,15 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation import journal
-from harness.data.preparation import prepare as room
+from harness.data.preparation import journal, prepare
 from harness.data.preparation.catalogue import READERS
-from harness.data.preparation.journal import Journal
-from harness.data.preparation.prepare import add_list, prepare
-from harness.data.raw_files.synthetic import jpeg, picture, png
+from harness.data.preparation.journal import JournaledWriter
+from harness.data.preparation.prepare import add_image_list, prepare_dataset
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture
 from harness.data.storage.beton import Beton
-from harness.data.storage.manifest import hash_of
+from harness.data.storage.manifest import image_list_sha256
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.data.storage.source import Image, Source
+from harness.data.storage.source import SourceDataset, SourceImage
 from harness.specs.datasets import DATASETS, Facts
 from tests.support import small_disk
 
@@ -47,19 +46,21 @@ def silent(_line: str) -> None:
 class Owner:
     """A small dataset named `made-up`, whose images a test can damage."""
 
-    images: dict[int, Image] = field(default_factory=lambda: {n: jpeg(picture(n % 2, n)) for n in range(13)})
+    images: dict[int, SourceImage] = field(
+        default_factory=lambda: {n: encode_jpeg(generate_picture(n % 2, n)) for n in range(13)}
+    )
     labels: list[int] = field(default_factory=lambda: [number % 2 for number in range(13)])
     splits: dict[str, list[int]] = field(default_factory=lambda: dict(SPLITS))
     classes: tuple[str, ...] = ("cat", "dog")
     asked: Callable[[int], None] = lambda _number: None
 
-    def read(self, *_: object) -> Source:
+    def read(self, *_: object) -> SourceDataset:
         """Return names, labels, splits and images in the same form as the readers of real datasets."""
         splits = {split: np.array(numbers, dtype=np.int64) for split, numbers in self.splits.items()}
         names = [f"images/{number}.jpg" for number in range(13)]
-        return Source(names, np.array(self.labels), self.classes, splits, self.image)
+        return SourceDataset(names, np.array(self.labels), self.classes, splits, self.image)
 
-    def image(self, number: int) -> Image:
+    def image(self, number: int) -> SourceImage:
         """Return an image; first call `asked` with its number, so that a test can observe which images are read."""
         self.asked(number)
         image = self.images[number]
@@ -76,7 +77,7 @@ def owner(monkeypatch: pytest.MonkeyPatch) -> Owner:
     monkeypatch.setitem(DATASETS, "made-up", FACTS)
     reader = SimpleNamespace(TITLE="a made-up set", LAYOUT="images/*.jpg", WHERE="its owner", read=made.read)
     monkeypatch.setitem(READERS, "made-up", reader)
-    monkeypatch.setattr(room, "subset_percents", lambda _name: (50,))
+    monkeypatch.setattr(prepare, "subset_percents", lambda _name: (50,))
     return made
 
 
@@ -101,24 +102,24 @@ def leftovers(directory: Path) -> set[str]:
 def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, made: Path) -> None:
     """Check that the prepared dataset has every image unchanged, byte for byte, in the right split and position."""
     source = owner.read()
-    prepare("made-up", made, silent, source=folder)
+    prepare_dataset("made-up", made, silent, source=folder)
     dataset = open_dataset("made-up", made)
     for split in ("train", "valid", "test", "train+valid"):
         numbers = sorted(number for part in split.split("+") for number in SPLITS[part])
-        beton, indices = Beton(dataset.beton(split)), dataset.indices(split)
-        assert dataset.numbers(split).tolist() == numbers
+        beton, indices = Beton(dataset.beton_path(split)), dataset.positions(split)
+        assert dataset.image_numbers(split).tolist() == numbers
         assert [beton.image(position).tobytes() for position in indices] == [owner.images[number] for number in numbers]
         np.testing.assert_array_equal(beton.labels[indices], source.labels[numbers])
         np.testing.assert_array_equal(beton.indices[indices], numbers)
-        shapes = [picture(number % 2, number).shape[:2] for number in numbers]
+        shapes = [generate_picture(number % 2, number).shape[:2] for number in numbers]
         assert list(zip(beton.heights[indices], beton.widths[indices], strict=True)) == shapes
 
 
 def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, made: Path) -> None:
     """Check that the manifest describes the prepared dataset, including the hashes of its files."""
-    owner.images[0] = png(picture(0, 0))
+    owner.images[0] = encode_png(generate_picture(0, 0))
     said: list[str] = []
-    manifest = prepare("made-up", made, said.append, source=folder)
+    manifest = prepare_dataset("made-up", made, said.append, source=folder)
     assert json.loads((made / "made-up/manifest.json").read_text()) == json.loads(json.dumps(manifest.__dict__))
     assert (manifest.dataset, manifest.version, manifest.split_id, manifest.source) == (
         "made-up",
@@ -130,7 +131,7 @@ def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, made: Pa
     assert manifest.counts == {"train": 6, "valid": 2, "test": 4}
     assert manifest.class_counts == {"train": [3, 3], "valid": [1, 1], "test": [3, 1]}
     assert manifest.images == {"converted": {"PNG RGB": 1}, "grey": 0, "small": 12, "skipped": []}
-    assert manifest.lists["valid"] == {"images": 2, "sha256": hash_of(np.array([1, 6]))}
+    assert manifest.lists["valid"] == {"images": 2, "sha256": image_list_sha256(np.array([1, 6]))}
     for file, stated in manifest.files.items():
         told = subprocess.run(["sha256sum", made / "made-up" / file], capture_output=True, text=True, check=True).stdout
         assert (told.split()[0], (made / "made-up" / file).stat().st_size) == (stated["sha256"], stated["bytes"])
@@ -147,30 +148,30 @@ def test_lists_of_images_are_splits(owner: Owner, folder: Path, made: Path, tmp_
 
     Two different lists of images cannot have the same name.
     """
-    prepare("made-up", made, silent, source=folder)
-    half = open_dataset("made-up", made).numbers("balanced-50")
+    prepare_dataset("made-up", made, silent, source=folder)
+    half = open_dataset("made-up", made).image_numbers("balanced-50")
     assert len(half) == 3
     assert set(half) <= set(SPLITS["train"])
     (tmp_path / "mine.txt").write_text("images/6.jpg\nimages/0.jpg\n")
     written = (made / "made-up/train.beton").stat().st_mtime_ns
     for _ in range(2):
-        add_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
+        add_image_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
     dataset = open_dataset("made-up", made)
-    assert dataset.numbers("simclr-1").tolist() == [0, 6]
-    assert Beton(dataset.beton("simclr-1")).indices[dataset.indices("simclr-1")].tolist() == [0, 6]
+    assert dataset.image_numbers("simclr-1").tolist() == [0, 6]
+    assert Beton(dataset.beton_path("simclr-1")).indices[dataset.positions("simclr-1")].tolist() == [0, 6]
     assert (made / "made-up/train.beton").stat().st_mtime_ns == written
     (tmp_path / "mine.txt").write_text("images/3.jpg\n")
     with pytest.raises(DataError, match="another list named simclr-1"):
-        add_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
+        add_image_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
     (tmp_path / "mine.txt").write_text("images/4.jpg\n")
     with pytest.raises(DataError, match=r"line 1: 'images/4.jpg' is none of the 8"):  # image 4 is a test image
-        add_list("made-up", made, "other", tmp_path / "mine.txt", silent)
+        add_image_list("made-up", made, "other", tmp_path / "mine.txt", silent)
     for title in ("train", "train+valid", "balanced-1", "../up", "A b"):
         with pytest.raises(DataError, match="a list cannot be named"):
-            add_list("made-up", made, title, tmp_path / "mine.txt", silent)
+            add_image_list("made-up", made, title, tmp_path / "mine.txt", silent)
 
 
-BROKEN = [b"", jpeg(picture(0, 0))[:2000], b"no image", DataError("gone"), OSError("unreadable")]
+BROKEN = [b"", encode_jpeg(generate_picture(0, 0))[:2000], b"no image", DataError("gone"), OSError("unreadable")]
 
 
 @pytest.mark.parametrize("image", BROKEN)
@@ -178,7 +179,7 @@ def test_a_broken_image_is_named(image: Any, owner: Owner, folder: Path, made: P
     """Check that a damaged image stops the preparation with an error that names the image, and that no files remain."""
     owner.images[7] = image
     with pytest.raises(DataError, match=r"image images/7.jpg \(number 7\).*--skip-broken"):
-        prepare("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", made, silent, source=folder)
     assert not (made / "made-up").exists()
     assert not leftovers(made)
 
@@ -187,15 +188,15 @@ def test_broken_images_can_be_left_out(owner: Owner, folder: Path, made: Path) -
     """Check that --skip-broken leaves out damaged images only, and that the manifest and the output name them."""
     owner.images[7], owner.images[9] = BROKEN[0], BROKEN[1]
     said: list[str] = []
-    manifest = prepare("made-up", made, said.append, source=folder, skip_broken=True)
+    manifest = prepare_dataset("made-up", made, said.append, source=folder, skip_broken=True)
     assert [(one["name"], one["split"]) for one in manifest.images["skipped"]] == [
         ("images/7.jpg", "train"),
         ("images/9.jpg", "test"),
     ]
     assert manifest.counts == {"train": 5, "valid": 2, "test": 3}
     dataset = open_dataset("made-up", made)
-    assert dataset.numbers("train").tolist() == [0, 2, 3, 5, 8]
-    assert Beton(dataset.beton("test")).indices.tolist() == [4, 10, 12]
+    assert dataset.image_numbers("train").tolist() == [0, 2, 3, 5, 8]
+    assert Beton(dataset.beton_path("test")).indices.tolist() == [4, 10, 12]
     assert sum("left out of" in line for line in said) == 2
 
 
@@ -220,7 +221,7 @@ def test_another_dataset_is_refused(change: dict[str, Any], words: str, owner: O
     asked: list[int] = []
     owner.asked = asked.append
     with pytest.raises(DataError, match=words):
-        prepare("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", made, silent, source=folder)
     assert not (made / "made-up").exists()
     assert not asked
 
@@ -229,9 +230,9 @@ def test_raw_images_must_have_one_size(owner: Owner, folder: Path, made: Path, m
     """Check that images stored as raw pixels must have the same size, since readers use the file as a single array."""
     monkeypatch.setitem(DATASETS, "made-up", replace(FACTS, store="raw"))
     with pytest.raises(DataError, match="raw images must have one size"):
-        prepare("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", made, silent, source=folder)
     owner.images = {number: np.full((4, 6, 3), number, np.uint8) for number in range(13)}
-    assert prepare("made-up", made, silent, source=folder).encoding == "rgb"
+    assert prepare_dataset("made-up", made, silent, source=folder).encoding == "rgb"
     assert Beton(made / "made-up/test.beton").pixels(np.arange(4))[:, 0, 0, 0].tolist() == SPLITS["test"]
 
 
@@ -240,23 +241,23 @@ def test_targets_must_fit_their_images(owner: Owner, folder: Path, made: Path, m
     from harness.data.storage import targets  # noqa: PLC0415 - used by this test only
 
     monkeypatch.setitem(DATASETS, "made-up", replace(FACTS, record="mask"))
-    masks = {n: targets.encode_mask(np.zeros(picture(n % 2, n).shape[:2], np.uint8)) for n in range(13)}
+    masks = {n: targets.encode_mask(np.zeros(generate_picture(n % 2, n).shape[:2], np.uint8)) for n in range(13)}
     read = owner.read
     owner.labels = [-1] * 13
     owner.read = lambda *_: replace(read(), target=masks.__getitem__)  # type: ignore[method-assign]
-    prepare("made-up", made, silent, source=folder)
+    prepare_dataset("made-up", made, silent, source=folder)
     assert Beton(made / "made-up/train.beton").target(0) == masks[0]
     shutil.rmtree(made)
     masks[3] = targets.encode_mask(np.zeros((4, 4), np.uint8))
     with pytest.raises(DataError, match=r"images/3.jpg"):
-        prepare("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", made, silent, source=folder)
 
 
 def test_preparing_again_does_nothing(data: Path) -> None:
     """Check that preparing a dataset again changes nothing."""
     written = (data / "digits" / "train.beton").stat().st_mtime_ns
     said: list[str] = []
-    prepare("digits", data, said.append)
+    prepare_dataset("digits", data, said.append)
     assert (data / "digits" / "train.beton").stat().st_mtime_ns == written
     assert "already" in said[0]
 
@@ -264,7 +265,7 @@ def test_preparing_again_does_nothing(data: Path) -> None:
 def test_progress_is_reported_for_every_image(owner: Owner, folder: Path, made: Path) -> None:
     """Check that progress is reported for every image."""
     seen: list[tuple[int, int]] = []
-    prepare("made-up", made, silent, source=folder, progress=lambda done, total: seen.append((done, total)))
+    prepare_dataset("made-up", made, silent, source=folder, progress=lambda done, total: seen.append((done, total)))
     assert seen == [(done, 12) for done in range(1, 13)]
 
 
@@ -272,15 +273,15 @@ KILLED = """
     import os, signal, sys
     from itertools import count
     from pathlib import Path
-    from harness.data.preparation import journal, prepare as room
-    source, asked, journal.SAVED_EVERY = room.digits(), count(), int(sys.argv[3])
+    from harness.data.preparation import journal, prepare
+    source, asked, journal.IMAGES_PER_SAVE = prepare.read_digits(), count(), int(sys.argv[3])
     def image(number):
         if next(asked) == int(sys.argv[2]):
             os.kill(os.getpid(), signal.SIGKILL)
         return source.image(number)
-    room.digits = lambda: type(source)(source.names, source.labels, source.classes, source.splits, image)
-    room._check_space = lambda *_: None
-    room.prepare("digits", Path(sys.argv[1]), print)
+    prepare.read_digits = lambda: type(source)(source.names, source.labels, source.classes, source.splits, image)
+    prepare._check_space = lambda *_: None
+    prepare.prepare_dataset("digits", Path(sys.argv[1]), print)
 """
 
 
@@ -299,12 +300,14 @@ def test_a_killed_preparation_is_resumed(
     with pytest.raises(DataError, match="has not been prepared"):
         open_dataset("digits", tmp_path)
 
-    source, asked = room.digits(), []
+    source, asked = prepare.read_digits(), []
     monkeypatch.setattr(
-        room, "digits", lambda: replace(source, image=lambda number: asked.append(number) or source.image(number))
+        prepare,
+        "read_digits",
+        lambda: replace(source, image=lambda number: asked.append(number) or source.image(number)),
     )
-    monkeypatch.setattr(room, "_check_space", lambda *_: None)
-    prepare("digits", tmp_path, silent)
+    monkeypatch.setattr(prepare, "_check_space", lambda *_: None)
+    prepare_dataset("digits", tmp_path, silent)
     assert len(asked) <= 1797 - kept
     assert {path.name for path in (tmp_path / "digits").iterdir()} == FILES
     assert not leftovers(tmp_path)
@@ -315,15 +318,15 @@ def test_a_preparation_is_not_resumed_with_other_images(
     owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a preparation is not resumed if the images have changed: the part saved earlier is deleted."""
-    monkeypatch.setattr(journal, "SAVED_EVERY", 2)
-    monkeypatch.setattr(room, "_check_space", lambda *_: None)  # skip a check that would read the damaged image
+    monkeypatch.setattr(journal, "IMAGES_PER_SAVE", 2)
+    monkeypatch.setattr(prepare, "_check_space", lambda *_: None)  # skip a check that would read the damaged image
     owner.images[9] = b""
     with pytest.raises(DataError, match=r"images/9\.jpg"):
-        prepare("made-up", made, silent, source=folder)
+        prepare_dataset("made-up", made, silent, source=folder)
     assert leftovers(made) == {".made-up.partial", ".made-up.journal.partial"}
-    owner.images[9], owner.labels[0] = jpeg(picture(1, 9)), 1
+    owner.images[9], owner.labels[0] = encode_jpeg(generate_picture(1, 9)), 1
     said: list[str] = []
-    prepare("made-up", made, said.append, source=folder)
+    prepare_dataset("made-up", made, said.append, source=folder)
     assert not any("going on" in line for line in said)
     assert Beton(made / "made-up/train.beton").labels[0] == 1
     assert not leftovers(made)
@@ -343,10 +346,10 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
             waiting.set()
 
     owner.asked = asked
-    first = threading.Thread(target=prepare, args=("made-up", made, silent), kwargs={"source": folder})
+    first = threading.Thread(target=prepare_dataset, args=("made-up", made, silent), kwargs={"source": folder})
     first.start()
     assert started.wait(20)
-    prepare("made-up", made, say, source=folder)
+    prepare_dataset("made-up", made, say, source=folder)
     first.join()
     assert "already prepared" in said[-1]
 
@@ -354,9 +357,9 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
 @pytest.mark.parametrize("file", ["train.beton", "test.beton", "manifest.json"])
 def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a failure while writing any file leaves neither a dataset nor temporary files."""
-    store = Journal.store
+    store = JournaledWriter.store
 
-    def failing_store(self: Journal, path: Path, *rest: Any) -> None:
+    def failing_store(self: JournaledWriter, path: Path, *rest: Any) -> None:
         if path.name == file:
             path.write_bytes(b"half")
             raise OSError(28, "No space left on device")
@@ -365,11 +368,11 @@ def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monke
     def failing_save(*_: object) -> None:
         raise OSError(30, "Read-only file system")
 
-    monkeypatch.setattr(Journal, "store", failing_store)
+    monkeypatch.setattr(JournaledWriter, "store", failing_store)
     if file == "manifest.json":
-        monkeypatch.setattr(room.Manifest, "save", failing_save)
+        monkeypatch.setattr(prepare.Manifest, "save", failing_save)
     with pytest.raises(DataError, match=r"no space is left|cannot be written"):
-        prepare("digits", tmp_path, silent)
+        prepare_dataset("digits", tmp_path, silent)
     assert not (tmp_path / "digits").exists()
     assert not leftovers(tmp_path)
 
@@ -383,10 +386,10 @@ def small(tmp_path: Path) -> Iterator[Path]:
 def test_a_full_disk(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a lack of disk space is reported, either before anything is written or when the disk is full."""
     with pytest.raises(DataError, match=r"digits needs about 3\.1 MB, but .* has only 2\.1 MB"):
-        prepare("digits", small, silent)
-    monkeypatch.setattr(room, "_check_space", lambda *_: None)
+        prepare_dataset("digits", small, silent)
+    monkeypatch.setattr(prepare, "_check_space", lambda *_: None)
     with pytest.raises(DataError, match=r"no space is left; free some space"):
-        prepare("digits", small, silent)
+        prepare_dataset("digits", small, silent)
     assert not (small / "digits").exists()
     assert not leftovers(small)
 
@@ -395,7 +398,7 @@ def test_a_read_only_data_directory(small: Path) -> None:
     """Check the error for a data directory that is read-only."""
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     with pytest.raises(DataError, match=r"small: cannot be written \(Read-only file system\).*HARNESS_DATA"):
-        prepare("digits", small, silent)
+        prepare_dataset("digits", small, silent)
 
 
 def test_a_missing_source(tmp_path: Path) -> None:
@@ -404,18 +407,18 @@ def test_a_missing_source(tmp_path: Path) -> None:
     Misspelt names of datasets are reported with a suggestion.
     """
     with pytest.raises(DataError, match=r"food101 \(Food-101\).*--source FOLDER.*food-101/meta.*ETH Zurich"):
-        prepare("food101", tmp_path, silent)
+        prepare_dataset("food101", tmp_path, silent)
     with pytest.raises(DataError, match=r"there is no folder .*nowhere"):
-        prepare("food101", tmp_path, silent, source=tmp_path / "nowhere")
+        prepare_dataset("food101", tmp_path, silent, source=tmp_path / "nowhere")
     with pytest.raises(DataError, match="unknown dataset 'digts'; did you mean 'digits'"):
-        prepare("digts", tmp_path, silent)
+        prepare_dataset("digts", tmp_path, silent)
     with pytest.raises(DataError, match="takes no --source"):
-        prepare("digits", tmp_path, silent, source=tmp_path)
+        prepare_dataset("digits", tmp_path, silent, source=tmp_path)
 
 
 def test_the_source_files_of_a_stand_in_are_deleted(tmp_path: Path) -> None:
     """Check that preparing a small generated dataset deletes the source files that were generated for it."""
-    manifest = prepare("pets-stand-in", tmp_path, silent)
+    manifest = prepare_dataset("pets-stand-in", tmp_path, silent)
     assert manifest.counts == {"train": 120, "valid": 30, "test": 50}
     assert manifest.images["converted"] == {"PNG RGB": 5}
     assert sorted(path.name for path in tmp_path.iterdir()) == [".pets-stand-in.lock", "pets-stand-in"]

@@ -10,7 +10,7 @@ import pytest
 from harness.cli import main
 from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS
-from harness.data.preparation.prepare_command import ready
+from harness.data.preparation.prepare_command import generate_missing_datasets
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.site import Site, read_site
 from harness.specs.datasets import DATASETS, REAL
@@ -75,17 +75,17 @@ def test_invalid_commands(command: list[str], words: str, here: Site, capsys: py
 
 def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
     """Check that a sweep generates small stand-in datasets itself, and names the command that prepares a real one."""
-    ready({"flowers-stand-in"}, here.data, lambda _: None)
+    generate_missing_datasets({"flowers-stand-in"}, here.data, lambda _: None)
     assert (here.data / "flowers-stand-in/manifest.json").exists()
     with pytest.raises(DataError, match=r"harness prepare flowers --source FOLDER"):
-        ready({"flowers"}, here.data, lambda _: None)
+        generate_missing_datasets({"flowers"}, here.data, lambda _: None)
 
 
 @pytest.mark.soak
 def test_an_endless_list_is_refused(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the child process that reads lists accepts a valid list, and refuses a file without an end."""
     assert main(["prepare", "digits"]) == 0
-    few, number = here.data / "few.txt", open_dataset("digits", here.data).numbers("train")[0]
+    few, number = here.data / "few.txt", open_dataset("digits", here.data).image_numbers("train")[0]
     few.write_text((here.data / "digits" / "names.txt").read_text().splitlines()[number])
     assert main(["prepare", "digits", "--list", f"few={few}", "--list", "endless=/dev/zero"]) == 2
     assert "/dev/zero is larger than" in capsys.readouterr().err

@@ -11,10 +11,10 @@ import numpy as np
 import pytest
 
 from harness.cli import main
-from harness.data.preparation.prepare import prepare
-from harness.data.preparation.verify import check
-from harness.data.storage.beton import FIELD, HEADER, SAMPLE, SAMPLES_AT, Beton
-from harness.data.storage.manifest import FILE, file_facts, hash_of
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.preparation.verify import verify_dataset
+from harness.data.storage.beton import FIELD_DTYPE, HEADER_DTYPE, SAMPLE_DTYPE, SAMPLES_OFFSET, Beton
+from harness.data.storage.manifest import MANIFEST_FILE, image_list_sha256, size_and_sha256
 
 NAME = "voc2012-stand-in"  # a dataset with segmentation masks
 
@@ -24,7 +24,7 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a data directory with two small prepared datasets."""
     directory = tmp_path_factory.mktemp("whole")
     for name in (NAME, "pets-stand-in"):
-        prepare(name, directory, lambda _: None)
+        prepare_dataset(name, directory, lambda _: None)
     return directory
 
 
@@ -36,7 +36,7 @@ def directory(whole: Path, tmp_path: Path) -> Path:
 
 def findings(directory: Path, name: str = NAME) -> list[str]:
     """Return the problems that a check of a dataset reports."""
-    return check(name, directory, lambda *_: None)
+    return verify_dataset(name, directory, lambda *_: None)
 
 
 def overwrite(path: Path, offset: int, content: bytes) -> None:
@@ -52,18 +52,18 @@ def confess(folder: Path) -> None:
     Checksums are removed from the files, and the manifest gets the hashes and sizes of the damaged files.
     """
     for file in folder.glob("*.beton"):
-        overwrite(file, HEADER.itemsize + FIELD.fields["arguments"][1], b"\0")
-    manifest = json.loads((folder / FILE).read_text())
-    manifest["files"] = {file: file_facts(folder / file) for file in manifest["files"]}
+        overwrite(file, HEADER_DTYPE.itemsize + FIELD_DTYPE.fields["arguments"][1], b"\0")
+    manifest = json.loads((folder / MANIFEST_FILE).read_text())
+    manifest["files"] = {file: size_and_sha256(folder / file) for file in manifest["files"]}
     for title, stated in manifest["lists"].items():
-        stated["sha256"] = hash_of(np.load(folder / "lists" / f"{title}.npy"))
-    (folder / FILE).write_text(json.dumps(manifest))
+        stated["sha256"] = image_list_sha256(np.load(folder / "lists" / f"{title}.npy"))
+    (folder / MANIFEST_FILE).write_text(json.dumps(manifest))
 
 
 def test_intact_datasets_give_no_finding(whole: Path, data: Path) -> None:
     """Check that no problem is reported for intact datasets, whether they have masks, classes or raw pixels."""
     seen: list[tuple[int, int]] = []
-    assert check(NAME, whole, lambda done, total: seen.append((done, total))) == []
+    assert verify_dataset(NAME, whole, lambda done, total: seen.append((done, total))) == []
     assert seen == [(done, 200) for done in range(1, 201)]
     assert findings(whole, "pets-stand-in") == []
     assert findings(data, "digits") == []
@@ -103,17 +103,17 @@ def numbers(folder: Path, title: str) -> np.ndarray:
 
 def relabel(folder: Path) -> None:
     """Give the first training image another class."""
-    overwrite(folder / "train.beton", SAMPLES_AT + 32, (4 - Beton(folder / "train.beton").labels[0]).tobytes())
+    overwrite(folder / "train.beton", SAMPLES_OFFSET + 32, (4 - Beton(folder / "train.beton").labels[0]).tobytes())
 
 
 def strange_label(folder: Path) -> None:
     """Give the first test image a class that does not exist."""
-    overwrite(folder / "test.beton", SAMPLES_AT + 32, np.int64(5).tobytes())
+    overwrite(folder / "test.beton", SAMPLES_OFFSET + 32, np.int64(5).tobytes())
 
 
 def other_height(folder: Path) -> None:
     """Change the stored height of the second training image."""
-    overwrite(folder / "train.beton", SAMPLES_AT + SAMPLE.itemsize + 48, np.int64(7).tobytes())
+    overwrite(folder / "train.beton", SAMPLES_OFFSET + SAMPLE_DTYPE.itemsize + 48, np.int64(7).tobytes())
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def other_height(folder: Path) -> None:
         (lambda folder: (folder / "names.txt").unlink(), "names.txt cannot be read"),
         (lambda folder: (folder / "test.beton").unlink(), "test.beton cannot be read"),
         (lambda folder: (folder / "names.txt").write_text("a\n"), "names.txt has 2 bytes"),
-        (lambda folder: (folder / FILE).unlink(), "has not been prepared"),
+        (lambda folder: (folder / MANIFEST_FILE).unlink(), "has not been prepared"),
         (other_list("train", lambda folder: numbers(folder, "train")[:-1]), "train.npy has changed since"),
         (lambda folder: overwrite(folder / "test.beton", 0, b"\x09"), "another version of the harness"),
     ],

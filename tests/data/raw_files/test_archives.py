@@ -16,7 +16,7 @@ import pytest
 from harness.core.errors import DataError
 from harness.core.processes import process_space
 from harness.data.raw_files import archives
-from harness.data.raw_files.archives import located
+from harness.data.raw_files.archives import find_or_unpack
 
 WHERE = "the owner's page"
 NOISE = np.random.default_rng(0).integers(0, 256, 5000, dtype=np.uint8).tobytes()
@@ -45,11 +45,11 @@ def _content(root: Path) -> dict[str, bytes]:
 def test_an_archive_is_unpacked_once(name: str, tmp_path: Path) -> None:
     """Check that archives of every format are unpacked, and that a second call uses the unpacked folder."""
     archive = _pack(tmp_path / name, CONTENT)
-    folder = located(tmp_path, "set", ("other.tar", name), WHERE)
+    folder = find_or_unpack(tmp_path, "set", ("other.tar", name), WHERE)
     assert folder == tmp_path / "set"
     assert _content(folder) == CONTENT
     archive.unlink()
-    assert located(tmp_path, "set", (name,), WHERE) == folder
+    assert find_or_unpack(tmp_path, "set", (name,), WHERE) == folder
     assert {path.name for path in tmp_path.iterdir()} == {"set"}
 
 
@@ -60,38 +60,38 @@ def test_files_of_a_killed_process_are_removed(tmp_path: Path) -> None:
     abandoned = tmp_path / f".set.tar.{process_space()}.{killed.pid}"
     (abandoned / "set").mkdir(parents=True)
     _pack(tmp_path / "set.tar", CONTENT)
-    located(tmp_path, "set", ("set.tar",), WHERE)
+    find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)
     assert {path.name for path in tmp_path.iterdir()} == {"set.tar", "set"}
 
 
 def test_an_archive_without_a_top_level_folder(tmp_path: Path) -> None:
     """Check that an archive without a top-level folder, such as SUN397's partitions, is unpacked into a new folder."""
     _pack(tmp_path / "Lists.zip", {"Training_01.txt": b"a\n", "Testing_01.txt": b"b\n"})
-    folder = located(tmp_path, "Lists", ("Lists.zip",), WHERE)
+    folder = find_or_unpack(tmp_path, "Lists", ("Lists.zip",), WHERE)
     assert _content(folder) == {"Lists/Training_01.txt": b"a\n", "Lists/Testing_01.txt": b"b\n"}
 
 
 def test_a_folder_deep_inside(tmp_path: Path) -> None:
     """Check that a nested folder is found inside an archive, and that the user can also name this folder directly."""
     _pack(tmp_path / "voc.tar", {"VOCdevkit/VOC2007/a.txt": b"a"})
-    folder = located(tmp_path, "VOCdevkit/VOC2007", ("voc.tar",), WHERE)
+    folder = find_or_unpack(tmp_path, "VOCdevkit/VOC2007", ("voc.tar",), WHERE)
     assert (folder / "a.txt").read_bytes() == b"a"
-    assert located(folder, "VOCdevkit/VOC2007", (), WHERE) == folder
+    assert find_or_unpack(folder, "VOCdevkit/VOC2007", (), WHERE) == folder
 
 
 def test_the_dataset_s_own_folder_can_be_given(tmp_path: Path) -> None:
     """Check that the user can name the dataset's folder itself instead of the folder that contains it."""
     (tmp_path / "set").mkdir()
-    assert located(tmp_path / "set", "set", ("set.tar",), WHERE) == tmp_path / "set"
+    assert find_or_unpack(tmp_path / "set", "set", ("set.tar",), WHERE) == tmp_path / "set"
 
 
 def test_a_missing_dataset_is_named(tmp_path: Path) -> None:
     """Check that the error for a missing dataset names the folder, the archives and their source."""
     words = r"holds neither a folder set nor set.tar nor set.zip; get it from the owner's page"
     with pytest.raises(DataError, match=words):
-        located(tmp_path, "set", ("set.tar", "set.zip"), WHERE)
+        find_or_unpack(tmp_path, "set", ("set.tar", "set.zip"), WHERE)
     with pytest.raises(DataError, match=r"there is no folder .*/nowhere"):
-        located(tmp_path / "nowhere", "set", ("set.tar",), WHERE)
+        find_or_unpack(tmp_path / "nowhere", "set", ("set.tar",), WHERE)
 
 
 @pytest.mark.parametrize("name", ["set.tar", "set.tar.gz", "set.zip"])
@@ -103,7 +103,7 @@ def test_truncated_archives_are_refused(name: str, tmp_path: Path) -> None:
     for end in {*range(0, size, 97), *range(0, size, 512), size - 1}:
         (tmp_path / name).write_bytes(whole[:end])
         with pytest.raises(DataError, match=rf"{name} is damaged or incomplete .*fetch it again"):
-            located(tmp_path, "set", (name,), WHERE)
+            find_or_unpack(tmp_path, "set", (name,), WHERE)
         assert [path.name for path in tmp_path.iterdir()] == [name]
 
 
@@ -122,7 +122,7 @@ def test_a_damaged_archive_is_named(name: str, tmp_path: Path) -> None:
     data[place : place + 40] = bytes(40)
     (tmp_path / name).write_bytes(data)
     with pytest.raises(DataError, match=rf"{name} is damaged"):
-        located(tmp_path, "set", (name,), WHERE)
+        find_or_unpack(tmp_path, "set", (name,), WHERE)
 
 
 def test_an_archive_cannot_write_elsewhere(tmp_path: Path) -> None:
@@ -131,7 +131,7 @@ def test_an_archive_cannot_write_elsewhere(tmp_path: Path) -> None:
     source.mkdir()
     _pack(source / "set.tar", {"../outside.txt": b"x"})
     with pytest.raises(DataError, match=r"set.tar is refused: its .*outside.* leads outside it"):
-        located(source, "set", ("set.tar",), WHERE)
+        find_or_unpack(source, "set", ("set.tar",), WHERE)
     assert not (tmp_path / "outside.txt").exists()
 
 
@@ -147,7 +147,7 @@ def test_a_full_disk_is_not_reported_as_a_damaged_archive(
 
     monkeypatch.setattr(archives, "_extract", refuse)
     with pytest.raises(DataError, match=r"set.tar cannot be unpacked .*refused.*make .* writable, with enough space"):
-        located(tmp_path, "set", ("set.tar",), WHERE)
+        find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)
     assert [path.name for path in tmp_path.iterdir()] == ["set.tar"]
 
 
@@ -158,7 +158,7 @@ def test_an_incomplete_folder_is_unpacked_again(tmp_path: Path, monkeypatch: pyt
         killed.setattr(Path, "rename", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
         killed.setattr(shutil, "rmtree", lambda *_, **__: None)
         with pytest.raises(KeyboardInterrupt):
-            located(tmp_path, "set", ("set.tar",), WHERE)
+            find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)
     assert not (tmp_path / "set").exists()
     monkeypatch.setattr(archives.os, "getpid", lambda: 0)  # pretend that this is another process
-    assert _content(located(tmp_path, "set", ("set.tar",), WHERE)) == CONTENT
+    assert _content(find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)) == CONTENT

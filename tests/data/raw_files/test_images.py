@@ -10,11 +10,11 @@ import pytest
 from PIL import Image, ImageFilter
 
 from harness.core.errors import DataError
-from harness.data.raw_files.images import DAMAGED, encode, fault
-from harness.data.raw_files.synthetic import jpeg, picture
+from harness.data.raw_files.images import REASON_DAMAGED, encode_image, find_jpeg_problem
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
 
 # The test image is as smooth as a photograph.
-PIXELS = np.asarray(Image.fromarray(picture(2, 5)).filter(ImageFilter.GaussianBlur(1.5)))
+PIXELS = np.asarray(Image.fromarray(generate_picture(2, 5)).filter(ImageFilter.GaussianBlur(1.5)))
 HEIGHT, WIDTH = PIXELS.shape[:2]
 
 
@@ -44,7 +44,7 @@ def test_the_bytes_of_a_jpeg_are_kept(grey: bool) -> None:
     exif = Image.Exif()
     exif[0x0112] = 6  # this EXIF tag says that the image is rotated by 90 degrees; it must be ignored
     for data in (saved(image, "JPEG"), saved(image, "JPEG", progressive=True, exif=exif)):
-        stored = encode(data, "original")
+        stored = encode_image(data, "original")
         assert (stored.data, stored.height, stored.width, stored.grey) == (data, HEIGHT, WIDTH, grey)
         assert not stored.converted
 
@@ -53,7 +53,7 @@ def test_mpo_files_are_kept_as_jpegs() -> None:
     """Check that MPO files, which some datasets contain under the name .jpg, are kept as JPEGs."""
     data = saved(Image.fromarray(PIXELS), "MPO", save_all=True, append_images=[Image.fromarray(PIXELS)])
     assert opened(data).format == "MPO"
-    assert encode(data, "original").data == data
+    assert encode_image(data, "original").data == data
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_mpo_files_are_kept_as_jpegs() -> None:
 def test_other_formats_are_converted_to_jpeg(kind: str, mode: str, named: str) -> None:
     """Check that PNG, GIF, BMP and CMYK files are converted to RGB JPEGs, and that the original format is returned."""
     image = Image.fromarray(PIXELS).convert(mode)
-    stored = encode(saved(image, kind), "original")
+    stored = encode_image(saved(image, kind), "original")
     assert stored.converted == named
     assert (opened(stored.data).format, opened(stored.data).size) == ("JPEG", (WIDTH, HEIGHT))
     assert apart(stored.data, np.asarray(image.convert("RGB"))) < 4
@@ -80,14 +80,14 @@ def test_other_formats_are_converted_to_jpeg(kind: str, mode: str, named: str) -
 def test_images_with_16_bits_are_scaled_to_8() -> None:
     """Check that 16-bit images are scaled to 8 bits; PIL would clip all values above 255."""
     deep = Image.fromarray(PIXELS[..., 0].astype(np.uint16) * 257)
-    stored = encode(saved(deep, "PNG"), "original")
+    stored = encode_image(saved(deep, "PNG"), "original")
     assert stored.converted == "PNG I;16"
     assert apart(stored.data, PIXELS[..., :1]) < 2
 
 
 def test_arrays_are_stored_as_jpegs() -> None:
     """Check that images distributed as arrays are stored as JPEGs."""
-    stored = encode(PIXELS, "original")
+    stored = encode_image(PIXELS, "original")
     assert stored.converted == "pixels"
     assert apart(stored.data, PIXELS) < 2
 
@@ -95,21 +95,21 @@ def test_arrays_are_stored_as_jpegs() -> None:
 def test_raw_stores_contain_pixels() -> None:
     """Check that datasets in raw format contain the pixels of images, whether these come from arrays or from files."""
     for image in (PIXELS, saved(Image.fromarray(PIXELS), "PNG")):
-        stored = encode(image, "raw")
+        stored = encode_image(image, "raw")
         assert (stored.data, stored.height, stored.width) == (PIXELS.tobytes(), HEIGHT, WIDTH)
 
 
 def test_the_longer_side_is_limited() -> None:
     """Check that images above the size limit are scaled down with an averaging filter, and others keep their bytes."""
     large = np.repeat(np.repeat(PIXELS, 8, axis=0), 8, axis=1)
-    stored = encode(jpeg(large, quality=95), "longest-side-256")
+    stored = encode_image(encode_jpeg(large, quality=95), "longest-side-256")
     longest = max(HEIGHT, WIDTH)
     assert (stored.height, stored.width) == (round(HEIGHT * 256 / longest), round(WIDTH * 256 / longest))
     assert stored.converted == "longer side above 256 pixels"
     expected = np.asarray(Image.fromarray(large).resize((stored.width, stored.height), Image.Resampling.BICUBIC))
     assert apart(stored.data, expected) < 3
-    assert encode(jpeg(PIXELS), "longest-side-256").data == jpeg(PIXELS)
-    grey = encode(saved(Image.fromarray(large).convert("L"), "JPEG"), "longest-side-256")
+    assert encode_image(encode_jpeg(PIXELS), "longest-side-256").data == encode_jpeg(PIXELS)
+    grey = encode_image(saved(Image.fromarray(large).convert("L"), "JPEG"), "longest-side-256")
     assert grey.grey
     assert opened(grey.data).mode == "L"
 
@@ -125,10 +125,10 @@ def test_a_jpeg_that_decodes_with_a_warning_is_converted() -> None:
     pytest.importorskip("harness.data.native.turbojpeg", exc_type=ImportError)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        stored = encode(damaged(jpeg(PIXELS)), "original")
-    assert stored.converted == DAMAGED
-    assert fault(stored.data, HEIGHT, WIDTH) is None
-    assert fault(damaged(jpeg(PIXELS)), HEIGHT, WIDTH) is not None
+        stored = encode_image(damaged(encode_jpeg(PIXELS)), "original")
+    assert stored.converted == REASON_DAMAGED
+    assert find_jpeg_problem(stored.data, HEIGHT, WIDTH) is None
+    assert find_jpeg_problem(damaged(encode_jpeg(PIXELS)), HEIGHT, WIDTH) is not None
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,7 @@ def test_a_jpeg_that_decodes_with_a_warning_is_converted() -> None:
     [
         (b"", "is empty"),
         (b"GIF? no", r"not an image that can be decoded \(unknown format\)"),
-        (jpeg(PIXELS)[: len(jpeg(PIXELS)) // 2], "cannot be decoded"),
+        (encode_jpeg(PIXELS)[: len(encode_jpeg(PIXELS)) // 2], "cannot be decoded"),
         (saved(Image.fromarray(PIXELS), "PNG")[:3000], "cannot be decoded"),
         (PIXELS[..., 0], "not uint8"),
         (PIXELS.astype(np.float32), "not uint8"),
@@ -146,14 +146,14 @@ def test_files_that_cannot_be_decoded_are_refused(image: bytes | np.ndarray, wor
     """Check that truncated, empty and unsupported files are refused."""
     for store in ("original", "raw", "longest-side-256"):
         with pytest.raises(DataError, match=words):
-            encode(image, store)
+            encode_image(image, store)
 
 
 def test_faults_of_stored_images_are_detected() -> None:
     """Check that a stored image with an unexpected size or format or with missing data is detected."""
-    good = jpeg(PIXELS)
-    assert fault(good, HEIGHT, WIDTH) is None
-    assert "pixels, not" in str(fault(good, HEIGHT + 1, WIDTH))
-    assert "PNG" in str(fault(saved(Image.fromarray(PIXELS), "PNG"), HEIGHT, WIDTH))
-    assert fault(good[:-500], HEIGHT, WIDTH)
-    assert fault(b"nothing", HEIGHT, WIDTH)
+    good = encode_jpeg(PIXELS)
+    assert find_jpeg_problem(good, HEIGHT, WIDTH) is None
+    assert "pixels, not" in str(find_jpeg_problem(good, HEIGHT + 1, WIDTH))
+    assert "PNG" in str(find_jpeg_problem(saved(Image.fromarray(PIXELS), "PNG"), HEIGHT, WIDTH))
+    assert find_jpeg_problem(good[:-500], HEIGHT, WIDTH)
+    assert find_jpeg_problem(b"nothing", HEIGHT, WIDTH)

@@ -11,7 +11,7 @@ import torch
 from PIL import Image
 from sklearn.linear_model import LogisticRegression
 
-from harness.data.raw_files.synthetic import jpeg, picture, png, samples
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, stand_in_samples
 from harness.specs.datasets import DATASETS, STAND_IN_CLASSES, STAND_IN_PER_CLASS
 
 TRAIN, TEST = 40, 20  # number of training and test pictures in each class
@@ -20,14 +20,14 @@ TRAIN, TEST = 40, 20  # number of training and test pictures in each class
 @pytest.fixture(scope="module")
 def pictures() -> list[list[np.ndarray]]:
     """Return some pictures of every class."""
-    return [[picture(label, number) for number in range(TRAIN + TEST)] for label in range(STAND_IN_CLASSES)]
+    return [[generate_picture(label, number) for number in range(TRAIN + TEST)] for label in range(STAND_IN_CLASSES)]
 
 
 def test_pictures_are_reproducible_and_different(pictures: list[list[np.ndarray]]) -> None:
     """Check that pictures are all different, and that generating a picture again gives the same pixels."""
     flat = [each.tobytes() for row in pictures for each in row]
     assert len(set(flat)) == len(flat)
-    assert picture(3, 7).tobytes() == pictures[3][7].tobytes()
+    assert generate_picture(3, 7).tobytes() == pictures[3][7].tobytes()
 
 
 def test_sizes_vary(pictures: list[list[np.ndarray]]) -> None:
@@ -36,7 +36,7 @@ def test_sizes_vary(pictures: list[list[np.ndarray]]) -> None:
     assert sides[:, :2].min() >= 64
     assert sides[:, :2].max() <= 96
     assert len({tuple(each) for each in sides}) > len(sides) / 2
-    assert min(picture(0, 0, 36).shape[:2]) >= 32
+    assert min(generate_picture(0, 0, 36).shape[:2]) >= 32
 
 
 def test_classes_differ_in_texture_more_than_in_colour(pictures: list[list[np.ndarray]]) -> None:
@@ -52,21 +52,21 @@ def test_classes_differ_in_texture_more_than_in_colour(pictures: list[list[np.nd
 
 
 def test_png_files_are_lossless(pictures: list[list[np.ndarray]]) -> None:
-    """Check that `png` writes lossless files, as segmentation masks require, and that `jpeg` writes JPEG files."""
+    """Check that `encode_png` writes lossless files, as masks require, and `encode_jpeg` JPEG files."""
     pixels = pictures[0][0]
-    np.testing.assert_array_equal(np.asarray(Image.open(io.BytesIO(png(pixels)))), pixels)
-    np.testing.assert_array_equal(np.asarray(Image.open(io.BytesIO(png(pixels[..., 0])))), pixels[..., 0])
-    opened = Image.open(io.BytesIO(jpeg(pixels)))
+    np.testing.assert_array_equal(np.asarray(Image.open(io.BytesIO(encode_png(pixels)))), pixels)
+    np.testing.assert_array_equal(np.asarray(Image.open(io.BytesIO(encode_png(pixels[..., 0])))), pixels[..., 0])
+    opened = Image.open(io.BytesIO(encode_jpeg(pixels)))
     assert opened.format == "JPEG"
     assert np.abs(np.asarray(opened).astype(int) - pixels).mean() < 16
-    assert len(jpeg(pixels, quality=50)) < len(jpeg(pixels))
+    assert len(encode_jpeg(pixels, quality=50)) < len(encode_jpeg(pixels))
 
 
 def test_every_split_has_the_declared_number_of_pictures_per_class() -> None:
     """Check that every class has the declared number of pictures in each split, and that none is used twice."""
     for name in ("pets-stand-in", "nyu-depth-stand-in"):
         facts = DATASETS[name]
-        rows = list(samples(facts))
+        rows = list(stand_in_samples(facts))
         assert len({row[:2] for row in rows}) == len(rows)
         counts = Counter((label, split) for label, _, split in rows)
         expected = {(k, split): n for k in range(max(facts.classes, 1)) for split, n in STAND_IN_PER_CLASS.items()}

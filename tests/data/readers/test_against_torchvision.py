@@ -11,7 +11,7 @@ import pytest
 from torchvision import datasets
 
 from harness.data.preparation.catalogue import READERS
-from harness.data.storage.source import Source
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS, Facts
 
 Images = set[tuple[str, int]]
@@ -28,14 +28,14 @@ LISTED: dict[str, tuple[Callable[..., Any], dict[str, tuple[str, ...]], str, str
 }
 
 
-def _made(name: str, target: Path) -> tuple[Source, Facts]:
+def _made(name: str, target: Path) -> tuple[SourceDataset, Facts]:
     facts = DATASETS[f"{name}-stand-in"]
     facts = replace(facts, train_images=15, valid_images=10, test_images=10)
     READERS[name].write_stand_in(target, facts)
     return READERS[name].read(target, facts), facts
 
 
-def _ours(source: Source, splits: tuple[str, ...]) -> Images:
+def _ours(source: SourceDataset, splits: tuple[str, ...]) -> Images:
     return {(source.names[n], int(source.labels[n])) for split in splits for n in source.splits[split]}
 
 

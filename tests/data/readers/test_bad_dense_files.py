@@ -16,7 +16,7 @@ from PIL import Image
 from scipy.io import loadmat, savemat
 
 from harness.cli import main
-from harness.data.loading.dense_loader import Scenes
+from harness.data.loading.dense_loader import DenseLoader
 from harness.data.readers import nyu_depth, nyu_depth_labelled, voc2007_boxes, voc2012
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.targets import decode_depth, encode_mask
@@ -173,7 +173,7 @@ def test_missing_depths_are_accepted(
     """Check that missing depth values, which are normal in NYU Depth, are accepted and kept."""
     assert prepared(name, file, partial(depth, one(missing))) == 0
     assert main(["prepare", name, "--check"]) == 0
-    scenes = Scenes(open_dataset(name, tmp_path / "data"), "train+valid", 1)
+    scenes = DenseLoader(open_dataset(name, tmp_path / "data"), "train+valid", 1)
     (targets,) = scenes.batches(np.arange(30), 30, lambda *scene: decode_depth(scene[-1]))
     scenes.close()
     holes = sum(int((~(depth > 0)).sum()) for depth in targets)

@@ -18,13 +18,13 @@ import pytest
 from torchvision import datasets
 
 from harness.core.errors import DataError
-from harness.data.raw_files.synthetic import jpeg, png
+from harness.data.raw_files.synthetic import encode_jpeg, encode_png
 from harness.data.readers import cifar10, cifar100
-from harness.data.storage.source import Source
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS, Facts
 
 TEN, HUNDRED = DATASETS["cifar10-stand-in"], DATASETS["cifar100-stand-in"]
-Reader = Callable[[Path, Facts], Source]
+Reader = Callable[[Path, Facts], SourceDataset]
 
 
 @pytest.fixture(scope="module")
@@ -42,12 +42,12 @@ def home(made: Path, tmp_path: Path) -> Path:
     return shutil.copytree(made, tmp_path / "set")
 
 
-def in_parquet(source: Source, target: Path, label: str, group: int = 30) -> Path:
+def in_parquet(source: SourceDataset, target: Path, label: str, group: int = 30) -> Path:
     """Write the images of a dataset to parquet files as PNGs, in the original order, and return the folder."""
     target.mkdir()
     for part in ("train", "test"):
         numbers = [number for number, name in enumerate(source.names) if name.startswith(part)]
-        images = [{"bytes": png(source.image(number)), "path": None} for number in numbers]
+        images = [{"bytes": encode_png(source.image(number)), "path": None} for number in numbers]
         table = pa.table({"img": images, label: source.labels[numbers]})
         pq.write_table(table, target / f"{part}-00000-of-00001.parquet", row_group_size=group)
     return target
@@ -202,7 +202,7 @@ def test_damaged_parquet_files_are_named(made: Path, tmp_path: Path) -> None:
         cifar10.read(in_parquet(source, tmp_path / "small", "label"), replace(TEN, classes=6, valid_images=36))
     path = tmp_path / "small/train-00000-of-00001.parquet"
     rows = pq.read_table(path).to_pylist()
-    rows[40]["img"]["bytes"] = jpeg(source.image(40))[:200]
+    rows[40]["img"]["bytes"] = encode_jpeg(source.image(40))[:200]
     pq.write_table(pa.Table.from_pylist(rows), path)
     with pytest.raises(DataError, match=r"train-00000-of-00001.parquet, row 40: the image cannot be decoded"):
         cifar10.read(tmp_path / "small", TEN).image(40)

@@ -16,8 +16,8 @@ from numpy.lib.recfunctions import repack_fields
 
 from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS
-from harness.data.raw_files.synthetic import jpeg, picture
-from harness.data.storage.source import Source
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS, Facts
 
 SETS = ("food101", "birdsnap", "sun397", "cars", "aircraft", "dtd", "pets", "caltech101", "flowers")
@@ -68,7 +68,7 @@ def _refused(name: str, root: Path, words: str, facts: Facts | None = None) -> N
     assert "\n" not in str(caught.value)
 
 
-def _same(one: Source, other: Source) -> None:
+def _same(one: SourceDataset, other: SourceDataset) -> None:
     assert list(one.names) == list(other.names)
     assert one.classes == other.classes
     assert one.labels.tolist() == other.labels.tolist()
@@ -95,7 +95,7 @@ def test_every_stand_in_has_the_declared_samples(pristine: tuple[str, Path]) -> 
         assert counts.sum() == facts.images(split)
         if name not in RANDOM or split == "test":
             assert (counts == each).all()
-    pictures = {jpeg(picture(label, number)): label for label in range(5) for number in range(9)}
+    pictures = {encode_jpeg(generate_picture(label, number)): label for label in range(5) for number in range(9)}
     labels = [pictures.get(source.image(number)) for number in range(len(source.names))]
     known = [(found, label) for found, label in zip(labels, source.labels, strict=True) if found is not None]
     assert len(known) >= 40  # five of the 45 images of Pets are PNGs, which `pictures` does not contain

@@ -18,8 +18,8 @@ from scipy.io import savemat
 from torchvision.datasets import ImageFolder
 
 from harness.core.errors import DataError
-from harness.data.readers.imagenet import WNIDS, read, write_stand_in, write_stand_in_parquet
-from harness.data.storage.source import Source
+from harness.data.readers.imagenet import STAND_IN_WNIDS, read, write_stand_in, write_stand_in_parquet
+from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["imagenet-stand-in"]
@@ -53,7 +53,7 @@ def own_shards(shards: Path, tmp_path: Path) -> Path:
     return shutil.copytree(shards, tmp_path / "shards")
 
 
-def same(one: Source, other: Source) -> None:
+def same(one: SourceDataset, other: SourceDataset) -> None:
     """Check that two datasets have equal names, classes, labels, splits and images."""
     assert list(one.names) == list(other.names)
     assert one.classes == other.classes
@@ -74,7 +74,7 @@ def test_images_and_labels_equal_torchvisions(tree: Path) -> None:
     for number, (name, label) in enumerate(zip(source.names, source.labels, strict=True)):
         assert label == expected[name][0]
         assert source.image(number) == Path(expected[name][1]).read_bytes()
-    assert source.classes == WNIDS
+    assert source.classes == STAND_IN_WNIDS
 
 
 def test_the_held_out_images_are_the_last_by_md5(tree: Path) -> None:
@@ -114,7 +114,7 @@ def flatten(tree: Path) -> dict[str, str]:
 
 def write_devkit(root: Path, classes: dict[str, str]) -> None:
     """Write ImageNet's devkit, in which the class numbers do not follow the order of the class folders."""
-    order = [WNIDS[number] for number in (3, 0, 4, 1, 2)]
+    order = [STAND_IN_WNIDS[number] for number in (3, 0, 4, 1, 2)]
     data = root / "ILSVRC2012_devkit_t12/data"
     data.mkdir(parents=True)
     truth = "".join(f"{1 + order.index(classes[name])}\n" for name in sorted(classes))
@@ -146,7 +146,7 @@ def tars(own_tree: Path, tmp_path: Path) -> Path:
     for folder in (own_tree / "train").iterdir():
         inner = tmp_path / f"{folder.name}.tar"
         subprocess.run(["tar", "-cf", inner, "-C", folder, *sorted(os.listdir(folder), reverse=True)], check=True)
-    names = [f"{wnid}.tar" for wnid in (*WNIDS[2:], *WNIDS[:2])]
+    names = [f"{wnid}.tar" for wnid in (*STAND_IN_WNIDS[2:], *STAND_IN_WNIDS[:2])]
     subprocess.run(["tar", "-cf", target / "ILSVRC2012_img_train.tar", "-C", tmp_path, *names], check=True)
     subprocess.run(["tar", "-cf", target / "ILSVRC2012_img_val.tar", "-C", own_tree / "val", "."], check=True)
     devkit = "ILSVRC2012_devkit_t12"
@@ -159,8 +159,8 @@ def test_the_original_archives_are_read_directly(tree: Path, tars: Path) -> None
     source = read(tars, FACTS)
     same(source, read(tree, FACTS))
     assert sorted(path.name for path in tars.iterdir() if path.is_dir()) == ["ILSVRC2012_devkit_t12"]
-    assert source.quickest is not None
-    assert sorted(source.quickest.tolist()) == list(range(200))
+    assert source.read_order is not None
+    assert sorted(source.read_order.tolist()) == list(range(200))
 
 
 @pytest.mark.parametrize("kept", [0.1, 0.5, 0.9])

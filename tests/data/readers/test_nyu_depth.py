@@ -13,7 +13,7 @@ import pytest
 
 from harness.core.errors import DataError
 from harness.data.readers.nyu_depth import read, write_stand_in
-from harness.data.storage.targets import check, decode_depth
+from harness.data.storage.targets import check_target, decode_depth
 from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["nyu-depth-stand-in"]
@@ -48,7 +48,7 @@ def test_images_and_depths_equal_the_files(home: Path) -> None:
         np.testing.assert_array_equal(pixels, np.stack([rgb[0], rgb[1], rgb[2]], axis=-1))
         np.testing.assert_array_equal(decode_depth(source.target(number)), depth)
         assert depth.std() > 0
-        check("depth", source.target(number), FACTS.classes, *pixels.shape[:2])
+        check_target("depth", source.target(number), FACTS.classes, *pixels.shape[:2])
 
 
 def test_the_held_out_frames_do_not_depend_on_the_folder(home: Path, tmp_path: Path) -> None:

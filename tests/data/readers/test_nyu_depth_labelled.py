@@ -14,9 +14,9 @@ import pytest
 from scipy.io import loadmat, savemat
 
 from harness.core.errors import DataError
-from harness.data.preparation.convert import Intake
+from harness.data.preparation.convert import ImageConverter
 from harness.data.readers import nyu_depth_labelled
-from harness.data.readers.nyu_depth_labelled import FRAMES, LISTS
+from harness.data.readers.nyu_depth_labelled import FRAMES_FILE, SPLITS_FILE
 from harness.data.storage.targets import decode_depth
 from harness.specs.datasets import DATASETS
 
@@ -41,7 +41,7 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 def lists(home: Path) -> dict[str, np.ndarray]:
     """Return the lists of training and test frames as read by scipy; frames are counted from 1."""
-    return {part: loadmat(home / LISTS)[part].ravel().astype(int) for part in ("trainNdxs", "testNdxs")}
+    return {part: loadmat(home / SPLITS_FILE)[part].ravel().astype(int) for part in ("trainNdxs", "testNdxs")}
 
 
 def test_images_and_depths_equal_the_file(home: Path) -> None:
@@ -50,7 +50,7 @@ def test_images_and_depths_equal_the_file(home: Path) -> None:
     pixels = rng.integers(0, 256, (COUNT, 48, 64, 3), dtype=np.uint8)
     depths = rng.uniform(0, 10, (COUNT, 48, 64)).astype(np.float32)
     depths[:, :3] = 0  # a depth of 0 means that nothing was measured
-    with h5py.File(home / FRAMES, "w") as file:
+    with h5py.File(home / FRAMES_FILE, "w") as file:
         images = file.create_dataset("images", (COUNT, 3, 64, 48), np.uint8, chunks=(3, 3, 20, 20), compression="gzip")
         metres = file.create_dataset("depths", (COUNT, 64, 48), np.float32)
         for number in range(COUNT):
@@ -70,7 +70,7 @@ def test_the_test_frames_are_the_official_ones(home: Path) -> None:
     """Check that the test frames are exactly those listed in splits.mat, whatever the order of the lists."""
     rng = np.random.default_rng(1)
     order = rng.permutation(COUNT) + 1
-    savemat(home / LISTS, {"trainNdxs": order[10:, None].astype(np.uint16), "testNdxs": order[:10, None]})
+    savemat(home / SPLITS_FILE, {"trainNdxs": order[10:, None].astype(np.uint16), "testNdxs": order[:10, None]})
     source = nyu_depth_labelled.read(home, FACTS)
     splits = {split: part.tolist() for split, part in source.splits.items()}
     assert splits["test"] == sorted(order[:10] - 1)
@@ -102,8 +102,8 @@ def test_the_stand_in_has_the_format_of_the_original_file(home: Path) -> None:
     and test frames are mixed with training frames.
     """
     with pytest.raises(NotImplementedError, match=r"matlab v7.3"):
-        loadmat(home / FRAMES)
-    with h5py.File(home / FRAMES) as file:
+        loadmat(home / FRAMES_FILE)
+    with h5py.File(home / FRAMES_FILE) as file:
         assert file["images"].shape == (COUNT, 3, 80, 60)
         assert file["depths"].shape == (COUNT, 80, 60)
         assert file["depths"][:].std(axis=(1, 2)).min() > 0
@@ -111,7 +111,7 @@ def test_the_stand_in_has_the_format_of_the_original_file(home: Path) -> None:
     assert np.diff(lists(home)["testNdxs"]).max() > 1
 
 
-@pytest.mark.parametrize("file", [FRAMES, LISTS])
+@pytest.mark.parametrize("file", [FRAMES_FILE, SPLITS_FILE])
 def test_a_missing_file_is_named(home: Path, file: str) -> None:
     """Check that the error for a missing file names the file and where to get it."""
     (home / file).unlink()
@@ -157,7 +157,7 @@ def _changed(field: str, change: Callable[[np.ndarray], Any]) -> Callable[[Path]
 )
 def test_a_file_with_other_frames_is_refused(home: Path, damage: Callable[[Path], None], words: str) -> None:
     """Check that damaged files, frames of another format, and a web page saved under the file's name are refused."""
-    damage(home / FRAMES)
+    damage(home / FRAMES_FILE)
     with pytest.raises(DataError, match=words):
         nyu_depth_labelled.read(home, FACTS)
 
@@ -177,7 +177,7 @@ def test_a_file_with_other_frames_is_refused(home: Path, damage: Callable[[Path]
 def test_lists_of_another_dataset_are_refused(home: Path, train: Any, test: Any, words: str) -> None:
     """Check that the lists of training and test frames are refused if frames are unknown, repeated or missing."""
     parts = {"trainNdxs": train, "testNdxs": test}
-    savemat(home / LISTS, {name: np.array([*part]) for name, part in parts.items() if part is not None})
+    savemat(home / SPLITS_FILE, {name: np.array([*part]) for name, part in parts.items() if part is not None})
     with pytest.raises(DataError, match=words):
         nyu_depth_labelled.read(home, FACTS)
 
@@ -185,15 +185,15 @@ def test_lists_of_another_dataset_are_refused(home: Path, train: Any, test: Any,
 @pytest.mark.parametrize("metres", [np.inf, -1.0])
 def test_an_invalid_depth_is_refused(home: Path, metres: float) -> None:
     """Check that an infinite or negative depth stops the preparation with an error that names the frame."""
-    with h5py.File(home / FRAMES, "r+") as file:
+    with h5py.File(home / FRAMES_FILE, "r+") as file:
         file["depths"][16, 5, 7] = metres
-    intake = Intake(
+    converter = ImageConverter(
         "nyu-depth-labelled",
         nyu_depth_labelled.read(home, FACTS),
         FACTS,
         skip_broken=False,
         progress=lambda _d, _t: None,
     )
-    assert len(list(intake.samples(np.arange(16)))) == 16
+    assert len(list(converter.samples(np.arange(16)))) == 16
     with pytest.raises(DataError, match=rf"nyu_depth_v2_labeled.mat/0017 \(number 16\): a depth is {metres} metres"):
-        list(intake.samples(np.array([16])))
+        list(converter.samples(np.array([16])))

@@ -11,7 +11,7 @@ import pytest
 from torchvision.datasets import Places365
 
 from harness.core.errors import DataError
-from harness.data.readers.places365 import CATEGORIES, read, write_stand_in
+from harness.data.readers.places365 import STAND_IN_CLASS_NAMES, read, write_stand_in
 from harness.specs.datasets import DATASETS
 
 FACTS = DATASETS["places365-stand-in"]
@@ -45,7 +45,7 @@ def test_images_and_labels_equal_torchvisions(home: Path, monkeypatch: pytest.Mo
             assert source.labels[number] == label
         start += len(theirs)
     assert start == len(source.names)
-    assert list(source.classes) == theirs.classes == list(CATEGORIES)
+    assert list(source.classes) == theirs.classes == list(STAND_IN_CLASS_NAMES)
     assert source.splits["test"].tolist() == list(range(150, 200))
     np.testing.assert_array_equal(np.bincount(source.labels[source.splits["valid"]]), [6] * 5)
 

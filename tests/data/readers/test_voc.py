@@ -17,8 +17,8 @@ from harness.core.errors import DataError
 from harness.data.raw_files.voc import CLASSES
 from harness.data.raw_files.voc_synthetic import generate_scene
 from harness.data.readers import voc2007, voc2007_boxes, voc2012
-from harness.data.storage.source import Source
-from harness.data.storage.targets import check, decode_boxes, decode_labels, decode_mask, encode_mask
+from harness.data.storage.source import SourceDataset
+from harness.data.storage.targets import check_target, decode_boxes, decode_labels, decode_mask, encode_mask
 from harness.specs.datasets import DATASETS
 
 LABELS, BOXES, MASKS = (DATASETS[f"{name}-stand-in"] for name in ("voc2007", "voc2007-boxes", "voc2012"))
@@ -46,7 +46,7 @@ def voc(home: Path) -> Path:
     return home / "VOCdevkit/VOC2007"
 
 
-def images(source: Source, split: str) -> list[str]:
+def images(source: SourceDataset, split: str) -> list[str]:
     """Return the original names of the images in a split."""
     return [Path(source.names[number]).stem for number in source.splits[split]]
 
@@ -101,7 +101,7 @@ def test_targets_of_the_stand_ins_are_valid(made: Path) -> None:
         source = read(made, facts)
         for number in range(0, 200, 7):
             width, height = Image.open(io.BytesIO(source.image(number))).size
-            check(facts.record, source.target(number), facts.classes, height, width)
+            check_target(facts.record, source.target(number), facts.classes, height, width)
 
 
 def test_boxes_and_masks_match_the_drawn_objects() -> None:

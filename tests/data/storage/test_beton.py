@@ -14,7 +14,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.core.errors import DataError
-from harness.data.storage.beton import FIELD, HEADER, SAMPLE, SAMPLES_AT, Beton, Sample, write
+from harness.data.storage.beton import (
+    FIELD_DTYPE,
+    HEADER_DTYPE,
+    SAMPLE_DTYPE,
+    SAMPLES_OFFSET,
+    Beton,
+    Sample,
+    write_beton,
+)
 from harness.data.storage.prepared_dataset import Dataset
 
 
@@ -41,9 +49,9 @@ def test_samples_are_read_back(
 ) -> None:
     """Check that images, targets, labels and sizes are read from a file exactly as they were written."""
     path, wanted = tmp_path_factory.mktemp("beton") / "a.beton", samples(count, largest, targets, seed)
-    write(path, "jpeg", wanted, count)
+    write_beton(path, "jpeg", wanted, count)
     beton = Beton(path)
-    assert (len(beton), beton.encoding, beton.targets) == (count, "jpeg", any(one.target for one in wanted))
+    assert (len(beton), beton.encoding, beton.has_targets) == (count, "jpeg", any(one.target for one in wanted))
     for position, one in enumerate(wanted):
         assert beton.image(position).tobytes() == one.image
         assert beton.target(position) == one.target
@@ -54,7 +62,7 @@ def test_samples_are_read_back(
 def test_changed_images_are_named(tmp_path: Path) -> None:
     """Check that reading damaged images always raises an error, which names exactly these images."""
     path, wanted = tmp_path / "a.beton", samples(30, 500, targets=True)
-    write(path, "jpeg", wanted, 30)
+    write_beton(path, "jpeg", wanted, 30)
     whole, beton = bytearray(path.read_bytes()), Beton(path)
     beton.verify(np.arange(30))
     for position in (3, 17):
@@ -71,7 +79,7 @@ def test_raw_images_are_returned_as_pixels(tmp_path: Path) -> None:
     """Check that raw images are returned as pixels in the requested order, even if an image is requested twice."""
     images = np.random.default_rng(0).integers(0, 256, (150, 5, 7, 3), dtype=np.uint8)
     made = (Sample(image.tobytes(), b"", 0, number, 5, 7) for number, image in enumerate(images))
-    write(tmp_path / "a.beton", "rgb", made, 150)
+    write_beton(tmp_path / "a.beton", "rgb", made, 150)
     order = np.array([149, 0, 3, 3])
     np.testing.assert_array_equal(Beton(tmp_path / "a.beton").pixels(order), images[order])
 
@@ -79,17 +87,17 @@ def test_raw_images_are_returned_as_pixels(tmp_path: Path) -> None:
 def test_small_datasets_give_small_files(tmp_path: Path) -> None:
     """Check that small datasets give small files, without padding to full pages."""
     wanted = samples(10, 100)
-    write(tmp_path / "a.beton", "jpeg", wanted, 10)
-    assert Beton(tmp_path / "a.beton").starts[0] == SAMPLES_AT + 10 * SAMPLE.itemsize
+    write_beton(tmp_path / "a.beton", "jpeg", wanted, 10)
+    assert Beton(tmp_path / "a.beton").starts[0] == SAMPLES_OFFSET + 10 * SAMPLE_DTYPE.itemsize
     bare = sum(len(one.image) + len(one.target) for one in wanted)
-    assert (tmp_path / "a.beton").stat().st_size < SAMPLES_AT + bare + 10 * (64 + 48)
+    assert (tmp_path / "a.beton").stat().st_size < SAMPLES_OFFSET + bare + 10 * (64 + 48)
 
 
 def test_no_sample_crosses_the_end_of_a_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that no sample crosses the end of a page, since FFCV reads one page for each sample."""
-    monkeypatch.setattr("harness.data.storage.beton.PAGE", 4096)
+    monkeypatch.setattr("harness.data.storage.beton.PAGE_BYTES", 4096)
     wanted = samples(300, 2000)
-    write(tmp_path / "a.beton", "jpeg", wanted, 300)
+    write_beton(tmp_path / "a.beton", "jpeg", wanted, 300)
     beton = Beton(tmp_path / "a.beton")
     ends = beton.starts + [len(one.image) + len(one.target) for one in wanted]
     np.testing.assert_array_equal(beton.starts // 4096, (ends - 1) // 4096)
@@ -98,31 +106,31 @@ def test_no_sample_crosses_the_end_of_a_page(tmp_path: Path, monkeypatch: pytest
 
 def test_a_sample_larger_than_a_page_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a sample larger than a page is refused with an error that names the image."""
-    monkeypatch.setattr("harness.data.storage.beton.PAGE", 4096)
+    monkeypatch.setattr("harness.data.storage.beton.PAGE_BYTES", 4096)
     with pytest.raises(DataError, match="image 5 has 4097 bytes"):
-        write(tmp_path / "a.beton", "jpeg", [Sample(bytes(4000), bytes(97), 0, 5, 1, 1)], 1)
+        write_beton(tmp_path / "a.beton", "jpeg", [Sample(bytes(4000), bytes(97), 0, 5, 1, 1)], 1)
 
 
 def test_a_file_may_have_fewer_samples_than_announced(tmp_path: Path) -> None:
     """Check that a file can get fewer samples than planned, since damaged images are skipped, but at least one."""
-    write(tmp_path / "a.beton", "jpeg", samples(7, 50), 9)
+    write_beton(tmp_path / "a.beton", "jpeg", samples(7, 50), 9)
     assert len(Beton(tmp_path / "a.beton")) == 7
     with pytest.raises(DataError, match="no sample"):
-        write(tmp_path / "b.beton", "jpeg", [], 3)
+        write_beton(tmp_path / "b.beton", "jpeg", [], 3)
 
 
 @pytest.mark.parametrize(("encoding", "count"), [("jpeg", 4), ("jpeg", 0), ("png", 5)])
 def test_unknown_encodings_and_too_many_samples_are_refused(encoding: str, count: int, tmp_path: Path) -> None:
     """Check that writing a file fails if the encoding is unknown, or if there are more samples than planned."""
     with pytest.raises(ValueError, match=r"a\.beton"):
-        write(tmp_path / "a.beton", encoding, samples(5, 50), count)
+        write_beton(tmp_path / "a.beton", encoding, samples(5, 50), count)
 
 
 def test_samples_can_be_written_in_any_order(tmp_path: Path) -> None:
     """Check that samples can be written in any order, and are stored in the order of their image numbers."""
     wanted = samples(30, 50)
     shuffled = [wanted[place] for place in np.random.default_rng(1).permutation(30)]
-    write(tmp_path / "a.beton", "jpeg", shuffled, 30)
+    write_beton(tmp_path / "a.beton", "jpeg", shuffled, 30)
     beton = Beton(tmp_path / "a.beton")
     assert beton.indices.tolist() == [one.index for one in wanted]
     assert [beton.image(place).tobytes() for place in range(30)] == [one.image for one in wanted]
@@ -136,9 +144,9 @@ def test_ffcv_reads_our_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
     FFCV runs in a separate process, because its loader changes numba's types for all code that its process compiles.
     """
-    monkeypatch.setattr("harness.data.storage.beton.PAGE", 1 << 21)
+    monkeypatch.setattr("harness.data.storage.beton.PAGE_BYTES", 1 << 21)
     path, wanted = tmp_path / "a.beton", list(samples(60, 200_000))
-    write(path, "jpeg", wanted, 60)
+    write_beton(path, "jpeg", wanted, 60)
     assert path.stat().st_size > 2 << 21
     sizes = [(len(one.image), len(one.target)) for one in wanted]
     with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
@@ -182,15 +190,15 @@ def file(tmp_path: Path) -> Path:
     path.parent.mkdir()
     images = np.arange(5 * 18, dtype=np.uint8).reshape(5, 18)
     made = [Sample(image.tobytes(), b"ab" * (n % 2), n, 10 + n, 2, 3) for n, image in enumerate(images)]
-    write(path, "rgb", made, 5)
+    write_beton(path, "rgb", made, 5)
     return path
 
 
 def test_the_digits_are_consistent(digits: Dataset) -> None:
     """Check the number, the order and the size of the test images in the prepared digits dataset."""
-    beton = Beton(digits.beton("test"))
-    assert (len(beton), beton.encoding, beton.uniform, beton.targets) == (500, "rgb", True, False)
-    np.testing.assert_array_equal(beton.indices, digits.numbers("test"))
+    beton = Beton(digits.beton_path("test"))
+    assert (len(beton), beton.encoding, beton.has_uniform_size, beton.has_targets) == (500, "rgb", True, False)
+    np.testing.assert_array_equal(beton.indices, digits.image_numbers("test"))
     assert set(beton.heights) == set(beton.widths) == {24}
     assert beton.pixels(np.array([499, 0, 0])).shape == (3, 24, 24, 3)
 
@@ -226,8 +234,8 @@ def truncate(size: int) -> Damage:
     return damage
 
 
-LAST = SAMPLES_AT + 4 * SAMPLE.itemsize  # the position of the last entry in the file's table of samples
-DATA = SAMPLES_AT + 5 * SAMPLE.itemsize
+LAST = SAMPLES_OFFSET + 4 * SAMPLE_DTYPE.itemsize  # the position of the last entry in the file's table of samples
+DATA = SAMPLES_OFFSET + 5 * SAMPLE_DTYPE.itemsize
 
 
 @pytest.mark.parametrize(
@@ -236,15 +244,15 @@ DATA = SAMPLES_AT + 5 * SAMPLE.itemsize
         (truncate(0), "cannot be read"),
         (truncate(10), "ends after 10 bytes"),
         (truncate(4000), "ends after 4000 bytes"),
-        (truncate(SAMPLES_AT + 70), "ends after"),
+        (truncate(SAMPLES_OFFSET + 70), "ends after"),
         (truncate(-24), "allocation table is missing or incomplete"),
         (truncate(-1), "allocation table is missing or incomplete"),
         (overwrite(16, 1 << 40), "allocation table is missing or incomplete"),
         (byte(0, 9), "another version of the harness.*format version is 9"),
         (byte(2, 3), "another version of the harness.*fields are rgb, target, label"),
         (byte(2, 0), "another version of the harness.*fields are none"),
-        (byte(HEADER.itemsize, 5), "another version of the harness"),
-        (byte(HEADER.itemsize + 1, ord("x")), "another version of the harness"),
+        (byte(HEADER_DTYPE.itemsize, 5), "another version of the harness"),
+        (byte(HEADER_DTYPE.itemsize + 1, ord("x")), "another version of the harness"),
         (overwrite(8, 0), "contains no samples"),
         (overwrite(LAST, 3), "does not match its samples"),
         (overwrite(LAST + 8, 17), "does not match its samples"),
@@ -267,7 +275,7 @@ def test_damaged_files_are_refused(file: Path, damage: Damage, words: str) -> No
 def test_overlapping_images_are_detected(file: Path, start: int) -> None:
     """Check that overlapping images are detected even if all offsets in the file agree with each other."""
     content = file.read_bytes()
-    table = int(np.frombuffer(content[: HEADER.itemsize], HEADER)["table"][0])
+    table = int(np.frombuffer(content[: HEADER_DTYPE.itemsize], HEADER_DTYPE)["table"][0])
     overwrite(LAST, start)(file)
     overwrite(table + 4 * 24 + 8, start)(file)
     with pytest.raises(DataError, match="overlap or lie outside"):
@@ -276,8 +284,8 @@ def test_overlapping_images_are_detected(file: Path, start: int) -> None:
 
 def test_a_file_of_the_older_format(tmp_path: Path) -> None:
     """Check that a file in an outdated format is reported as written by another version, not as damaged."""
-    header = np.array([(2, 3, 1 << 21, 1, 0)], HEADER)
-    fields = np.zeros(3, FIELD)
+    header = np.array([(2, 3, 1 << 21, 1, 0)], HEADER_DTYPE)
+    fields = np.zeros(3, FIELD_DTYPE)
     fields["name"], fields["type"] = [b"image", b"label", b"index"], [2, 1, 1]
     (tmp_path / "a.beton").write_bytes(header.tobytes() + fields.tobytes() + bytes(500))
     with pytest.raises(DataError, match=r"another version of the harness.*fields are image, label, index"):
@@ -292,8 +300,8 @@ def test_a_missing_file(tmp_path: Path) -> None:
 
 def test_pixels_needs_raw_images_of_one_size(tmp_path: Path) -> None:
     """Check that `pixels`, which returns images as one array, refuses JPEGs and images of different sizes."""
-    write(tmp_path / "a.beton", "rgb", [Sample(bytes(3), b"", 0, 0, 1, 1), Sample(bytes(6), b"", 0, 1, 1, 2)], 2)
-    write(tmp_path / "b.beton", "jpeg", [Sample(bytes(3), b"", 0, 0, 1, 1)], 1)
+    write_beton(tmp_path / "a.beton", "rgb", [Sample(bytes(3), b"", 0, 0, 1, 1), Sample(bytes(6), b"", 0, 1, 1, 2)], 2)
+    write_beton(tmp_path / "b.beton", "jpeg", [Sample(bytes(3), b"", 0, 0, 1, 1)], 1)
     for file in ("a.beton", "b.beton"):
         with pytest.raises(DataError, match="raw images of one size"):
             Beton(tmp_path / file).pixels(np.array([0]))

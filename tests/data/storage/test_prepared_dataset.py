@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import prepare
-from harness.data.readers.digits import digits as digits_source
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.readers.digits import read_digits
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.datasets import DATASETS
@@ -32,21 +32,21 @@ def copy(data: Path, tmp_path: Path) -> Path:
 
 def test_pixels_and_facts_of_the_digits(digits: Dataset) -> None:
     """Check the pixels of the digits dataset, and the properties of the dataset that are part of run keys."""
-    source = digits_source()
+    source = read_digits()
     for split in ("train", "valid", "test"):
-        pixels = Beton(digits.beton(split)).pixels(digits.indices(split))
+        pixels = Beton(digits.beton_path(split)).pixels(digits.positions(split))
         np.testing.assert_array_equal(pixels, [source.image(number) for number in source.splits[split]])
     facts = DATASETS["digits"]
     assert (digits.classes, digits.mean, digits.std) == (10, facts.mean, facts.std)
     assert digits.manifest.split_id == facts.split_id == "368a552e0016798d"
-    assert digits.indices("train").dtype == np.int64
+    assert digits.positions("train").dtype == np.int64
 
 
 def test_unknown_splits_are_refused(digits: Dataset) -> None:
     """Check that unknown splits are refused, in particular those that mix test images with training images."""
     for split in ("train+test", "valid+train", "all"):
         with pytest.raises(DataError, match=r"has no list of images .* train\+valid, train, valid, test"):
-            digits.indices(split)
+            digits.positions(split)
 
 
 def test_a_dataset_that_is_not_prepared(tmp_path: Path) -> None:
@@ -87,14 +87,14 @@ def test_a_dataset_with_another_version_or_split_is_refused(copy: Path, fields: 
 
 
 def test_a_dataset_of_the_older_format_is_prepared_again(copy: Path) -> None:
-    """Check that a dataset in an outdated format is refused, and that `prepare` replaces this dataset."""
+    """Check that a dataset in an outdated format is refused, and that `prepare_dataset` replaces this dataset."""
     path = copy / "digits" / "manifest.json"
     content = json.loads(path.read_text())
     path.write_text(json.dumps({"format": 1, **{name: content[name] for name in ("dataset", "version", "counts")}}))
     with pytest.raises(DataError, match="prepared by another version of the harness"):
         open_dataset("digits", copy)
-    prepare("digits", copy, silent)
-    assert len(open_dataset("digits", copy).indices("test")) == 500
+    prepare_dataset("digits", copy, silent)
+    assert len(open_dataset("digits", copy).positions("test")) == 500
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"format": 2}', '{"format": 2, "dataset": "digits"}', "\x00"])
@@ -110,7 +110,7 @@ def test_damaged_files_are_found_on_opening(copy: Path) -> None:
     lists = copy / "digits" / "lists"
     shutil.copy(lists / "valid.npy", lists / "train.npy")
     with pytest.raises(DataError, match=r"train\.npy has changed since it was written"):
-        open_dataset("digits", copy).indices("train")
+        open_dataset("digits", copy).positions("train")
     path = copy / "digits" / "test.beton"
     content = path.read_bytes()
     for damaged, words in ((content[:-1], "bytes, not"), (b"\x00" * len(content), "another version")):
@@ -124,14 +124,14 @@ def test_damaged_files_are_found_on_opening(copy: Path) -> None:
 
 def test_an_excerpt_has_no_test_images(digits: Dataset) -> None:
     """Check that a dataset shortened by `excerpt` has few images, and uses validation images instead of test images."""
-    short = replace(digits, excerpt=100)
-    assert [len(short.indices(split)) for split in ("train", "valid", "train+valid", "test")] == [100, 100, 200, 100]
-    assert set(short.numbers("train").tolist()) < set(digits.numbers("train").tolist())
-    assert short.beton("test") == digits.beton("valid")
-    np.testing.assert_array_equal(short.numbers("test"), short.numbers("valid"))
-    stored = Beton(short.beton("train"))
-    np.testing.assert_array_equal(stored.indices[short.indices("train")], short.numbers("train"))
-    np.testing.assert_array_equal(replace(digits, excerpt=10**6).indices("train"), digits.indices("train"))
+    short = replace(digits, rehearsal_images=100)
+    assert [len(short.positions(split)) for split in ("train", "valid", "train+valid", "test")] == [100, 100, 200, 100]
+    assert set(short.image_numbers("train").tolist()) < set(digits.image_numbers("train").tolist())
+    assert short.beton_path("test") == digits.beton_path("valid")
+    np.testing.assert_array_equal(short.image_numbers("test"), short.image_numbers("valid"))
+    stored = Beton(short.beton_path("train"))
+    np.testing.assert_array_equal(stored.indices[short.positions("train")], short.image_numbers("train"))
+    np.testing.assert_array_equal(replace(digits, rehearsal_images=10**6).positions("train"), digits.positions("train"))
 
 
 def test_a_failed_write_keeps_the_old_manifest(copy: Path) -> None:

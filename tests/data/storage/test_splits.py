@@ -12,7 +12,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.core.errors import DataError
-from harness.data.storage.splits import balanced_subset, hold_out_balanced, hold_out_random, last_by_md5, listed
+from harness.data.storage.splits import (
+    balanced_subset,
+    hold_out_balanced,
+    hold_out_last_by_md5,
+    hold_out_random,
+    read_image_list,
+)
 
 SETS = st.lists(st.tuples(st.text("ab/é_", min_size=1, max_size=6), st.integers(0, 3)), unique_by=lambda row: row[0])
 NAMES = [f"n{label:02d}/{label}_{number}.JPEG" for label in range(4) for number in range(10 + 5 * label)]
@@ -34,7 +40,7 @@ def test_a_random_split_is_disjoint_and_complete(rows: list[tuple[str, int]], da
     names, _ = _columns(rows)
     numbers = np.array(sorted(data.draw(st.sets(st.sampled_from(range(len(rows)))))) if rows else [], dtype=np.int64)
     count = data.draw(st.integers(0, len(numbers)))
-    for rule in (hold_out_random, last_by_md5):
+    for rule in (hold_out_random, hold_out_last_by_md5):
         rest, chosen = rule(names, numbers, count, "salt")
         assert len(chosen) == count
         assert sorted([*rest, *chosen]) == numbers.tolist()
@@ -107,7 +113,7 @@ def test_different_salts_give_different_draws() -> None:
 def test_the_held_out_images_of_imagenet() -> None:
     """Check that ImageNet's held-out images are those with the largest MD5 hashes, as in DeepMind's released code."""
     names = [Path(name).name for name in NAMES]
-    rest, chosen = last_by_md5(names, EVERYTHING, 9, "train")
+    rest, chosen = hold_out_last_by_md5(names, EVERYTHING, 9, "train")
     ordered = sorted(names, key=lambda name: hashlib.md5(b"train" + name.encode()).hexdigest())
     assert _named(names, chosen) == sorted(ordered[-9:])
     assert len(rest) == len(names) - 9
@@ -135,7 +141,7 @@ def test_the_published_lists_can_be_read(tmp_path: Path) -> None:
     names = [Path(name).name for name in NAMES]
     path = tmp_path / "1percent.txt"
     path.write_text(f"{names[40]}\n{names[3]}\n\n{names[17]}\n")
-    assert listed(path, names, EVERYTHING).tolist() == [3, 17, 40]
+    assert read_image_list(path, names, EVERYTHING).tolist() == [3, 17, 40]
 
 
 @pytest.mark.parametrize(
@@ -153,17 +159,17 @@ def test_an_invalid_list_is_refused(text: str, words: str, tmp_path: Path) -> No
     path = tmp_path / "1percent.txt"
     path.write_text(text)
     with pytest.raises(DataError, match=words):
-        listed(path, [Path(name).name for name in NAMES], EVERYTHING[1:])
+        read_image_list(path, [Path(name).name for name in NAMES], EVERYTHING[1:])
 
 
 def test_a_missing_list_is_named(tmp_path: Path) -> None:
     """Check the error for a missing list of images."""
     with pytest.raises(DataError, match=r"list of images .*/10percent.txt cannot be read"):
-        listed(tmp_path / "10percent.txt", NAMES, EVERYTHING)
+        read_image_list(tmp_path / "10percent.txt", NAMES, EVERYTHING)
 
 
 def test_a_list_far_longer_than_the_dataset_is_not_read(tmp_path: Path) -> None:
     """Check that the size of a list is limited, so that no file can fill the memory."""
     (tmp_path / "list.txt").write_text("a.jpg" + "\n" * 2_000_000)
     with pytest.raises(DataError, match=r"list\.txt is larger than"):
-        listed(tmp_path / "list.txt", ["a.jpg"], np.arange(1))
+        read_image_list(tmp_path / "list.txt", ["a.jpg"], np.arange(1))

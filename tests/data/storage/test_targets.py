@@ -15,7 +15,7 @@ from PIL import Image
 from harness.core.errors import DataError
 from harness.data.storage.targets import (
     VOID,
-    check,
+    check_target,
     decode_boxes,
     decode_depth,
     decode_labels,
@@ -119,7 +119,7 @@ FITTING = [
 @pytest.mark.parametrize(("record", "target"), FITTING)
 def test_valid_targets_are_accepted(record: str, target: bytes) -> None:
     """Check that labels, boxes, masks and depth maps with extreme but valid values are accepted."""
-    check(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]
+    check_target(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -147,4 +147,4 @@ def test_valid_targets_are_accepted(record: str, target: bytes) -> None:
 def test_invalid_targets_are_refused(record: str, target: bytes, words: str) -> None:
     """Check that each kind of invalid target is refused."""
     with pytest.raises(DataError, match=words):
-        check(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]
+        check_target(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.data.storage.targets import ABSENT, BOX, DIFFICULT, PRESENT
+from harness.data.storage.targets import ABSENT, DIFFICULT, NUMBERS_PER_BOX, PRESENT
 from harness.evaluation.metrics.dense import BoxTally, judge
 from harness.training.distributed import Ranks
 
@@ -44,7 +44,9 @@ def tensors(found: list[tuple[Box, float, int]]) -> tuple[Tensor, Tensor, Tensor
 
 def truth(objects: list[tuple[Box, int, int]]) -> Tensor:
     """Return the objects of an image in the format that `decode_boxes` returns."""
-    return torch.tensor([[*box, label, hard] for box, label, hard in objects], dtype=torch.int32).view(-1, BOX)
+    return torch.tensor([[*box, label, hard] for box, label, hard in objects], dtype=torch.int32).view(
+        -1, NUMBERS_PER_BOX
+    )
 
 
 def development_kit(images: list[Image], classes: int) -> Fraction | None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import declared_cells, expand
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.cost_model import Scale
@@ -34,7 +34,7 @@ SMALL = {"subject": run_key(SUBJECT), "steps": 3, "batch": 2}
 
 def ended(runs: Runs, place: RunContext, data: Path, spec: Detection | Depth | Segmentation) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
-    prepare(spec.data.dataset, data, lambda _: None)
+    prepare_dataset(spec.data.dataset, data, lambda _: None)
     write_spec(runs, SUBJECT)
     return execute(write_spec(runs, spec), place)
 

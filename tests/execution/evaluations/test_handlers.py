@@ -14,7 +14,7 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import build_encoder
 from harness.execution.run import execute
@@ -66,7 +66,7 @@ def test_the_record_of_a_logistic_evaluation(runs: Runs, place: RunContext) -> N
 
 def test_voc_2007_is_scored_by_mean_average_precision(runs: Runs, place: RunContext, data: Path) -> None:
     """Check that on VOC 2007, hyperparameters and test results are scored by mean average precision, as in Table 3."""
-    prepare("voc2007-stand-in", data, lambda _: None)
+    prepare_dataset("voc2007-stand-in", data, lambda _: None)
     record = ended(runs, place, logistic("voc2007-stand-in"))
     assert record.state == "done"
     assert record.selection["metric"] == "transfer.valid.map11"

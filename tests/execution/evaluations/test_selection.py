@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 import torch
 
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.finetune import Finetuning, logits
 from harness.evaluation.scorer import Scorer
@@ -44,7 +44,7 @@ def several(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a data directory with two datasets that have one label per image, and one that has several per image."""
     directory = tmp_path_factory.mktemp("several")
     for name in (*CLASSES, FLAGS):
-        prepare(name, directory, lambda _: None)
+        prepare_dataset(name, directory, lambda _: None)
     return directory
 
 

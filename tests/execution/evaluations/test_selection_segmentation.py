@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from harness.data.preparation.prepare import prepare
+from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.segmentation import SegmentationTraining
 from harness.execution.context import RunContext
@@ -34,7 +34,7 @@ RATES = (1e30, 0.02, 0.1)  # the first learning rate makes the training diverge
 def masks(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a data directory with images and their segmentation masks."""
     directory = tmp_path_factory.mktemp("masks")
-    prepare(NAME, directory, lambda _: None)
+    prepare_dataset(NAME, directory, lambda _: None)
     return directory
 
 

@@ -116,7 +116,9 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
     """Crash and resume at every `stride`-th point; count the points, and the torn leases that were left."""
     folder, counts = Path(place.runs), Counter[str]()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), excerpt=IMAGES))
+        patch.setattr(
+            local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=IMAGES)
+        )
         patch.setattr(run_observer, "EVERY_SECONDS", 0.0)  # the operations must not depend on the machine's speed
         patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
         if how == "torn":  # a torn lease names no process, so it has to expire
