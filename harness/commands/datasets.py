@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING
 
 from harness.commands.output import print_line, print_warning
 from harness.config.profile import read_profile
@@ -12,9 +11,6 @@ from harness.planning.site import Site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE
 from harness.specs.datasets import STAND_IN
-
-if TYPE_CHECKING:
-    pass
 
 
 def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:

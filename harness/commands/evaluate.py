@@ -8,10 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.commands.arguments import (
-    add_profile,
-    positive_int,
-)
+from harness.commands.arguments import add_profile, positive_int
 from harness.commands.import_ import import_encoder
 from harness.commands.sweep import plan_or_run, run_sweep
 from harness.commands.sweep_declaration import compose_sweep, save_sweep

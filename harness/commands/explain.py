@@ -6,10 +6,7 @@ from argparse import ArgumentParser
 from dataclasses import asdict
 
 from harness.commands.addresses import resolve_cell, resolve_run_key
-from harness.commands.arguments import (
-    add_json,
-    add_run_address,
-)
+from harness.commands.arguments import add_json, add_run_address
 from harness.commands.output import print_json, print_line
 from harness.commands.planning import plan_runs
 from harness.commands.results import read_results_without_sync

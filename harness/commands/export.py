@@ -6,9 +6,7 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.addresses import address_with_seed, resolve_run_key
-from harness.commands.arguments import (
-    add_run_address,
-)
+from harness.commands.arguments import add_run_address
 from harness.commands.output import print_line
 from harness.planning.site import read_site
 

@@ -34,11 +34,11 @@ def gc(runs: bool, yes: bool) -> int:
     named = set().union(*(plan.keys() for plan in plans))
     awaited = {key for plan in plans for run in plan.missing for key in run.spec.needs}
 
-    def found() -> list[garbage_collection.Rubbish]:
+    def find_garbage() -> list[garbage_collection.Rubbish]:
         rest = garbage_collection.unnamed(site.runs, site.ray, named) if runs else ()
         return [*garbage_collection.rubbish(site.runs, site.ray, named, awaited), *rest]
 
-    listed = found()
+    listed = find_garbage()
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
     if not runs and (others := list(garbage_collection.unnamed(site.runs, site.ray, named))):
@@ -52,7 +52,7 @@ def gc(runs: bool, yes: bool) -> int:
         return 0
     confirmed = {entry.path for entry in listed}
     # search again before deleting, since a sweep may have started while the user was answering
-    to_delete = [entry for entry in found() if entry.path in confirmed]
+    to_delete = [entry for entry in find_garbage() if entry.path in confirmed]
     errors = {entry: error for entry in to_delete if (error := _try_to_remove(entry))}
     print_line(f"deleted {_megabytes([entry for entry in to_delete if entry not in errors])}")
     if errors:

@@ -239,17 +239,16 @@ def _speed_lines(plan: Plan) -> list[str]:
         )
     if saved := [run.cost.saved_hours for run in plan.missing if run.cost.saved_hours]:
         lines.append(
-            f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours in {pluralize(len(saved), 'small run')}, "
-            f"assuming that an update takes at least {1000 * LAUNCHING_S:g} ms"
+            f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours "
+            f"in {pluralize(len(saved), 'small run')}, assuming that an update takes at least {1000 * LAUNCHING_S:g} ms"
         )
     return lines
 
 
 def _print_budget(purchase: Purchase, device: str) -> None:
     affordable = len(purchase.bought)
-    print_line(
-        f"{purchase.budget:g} {device} hours complete {pluralize(affordable, 'table')}{', cheapest first:' * (affordable > 0)}"
-    )
+    ending = ", cheapest first:" if affordable else ""
+    print_line(f"{purchase.budget:g} {device} hours complete {pluralize(affordable, 'table')}{ending}")
     if affordable:
         table = text_table(["table"], ["to run", f"{device} hours", "total so far"])
         so_far: list[Planned] = []
@@ -359,16 +358,15 @@ def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
             "kept_bytes": kept_bytes(estimate.todo),
             "peak_bytes": peak_bytes(estimate.todo, estimate.cluster or ONE_AT_A_TIME),
         },
-        "tables": [_table_json(entry) for entry in zip(estimate.expansions, estimate.tables, strict=True)],
+        "tables": [_table_json(*table) for table in zip(estimate.expansions, estimate.tables, strict=True)],
         "budget": None if estimate.purchase is None else _budget_json(estimate.purchase),
         "cluster": None if estimate.cluster is None else _cluster_json(estimate.todo, estimate.cluster),
-        "photographs": [asdict(entry) for entry in plan.stored()],
+        "photographs": [asdict(dataset) for dataset in plan.stored()],
         "runs": [_run_json(run, plan) for run in plan.runs],
     }
 
 
-def _table_json(declared: tuple[Expansion, Completion]) -> dict[str, Any]:
-    expansion, completion = declared
+def _table_json(expansion: Expansion, completion: Completion) -> dict[str, Any]:
     return {
         "table": completion.table,
         "cells": len(expansion.cells),

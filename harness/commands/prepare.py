@@ -6,9 +6,7 @@ from argparse import ArgumentParser, ArgumentTypeError
 from pathlib import Path
 from typing import Any
 
-from harness.commands.arguments import (
-    positive_int,
-)
+from harness.commands.arguments import positive_int
 from harness.commands.output import print_line
 from harness.planning.site import read_site
 

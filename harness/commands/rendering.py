@@ -120,7 +120,7 @@ def render_report(
     check_report_folders(selection, destination.folder)
     claims = read_claims()
     built = build_tables(layouts, expansions, profile, results, prepared)
-    changed = {candidate.table: _cells_using(candidate, destination.changed) for candidate in expansions}
+    changed = {expansion.table: _cells_using(expansion, destination.changed) for expansion in expansions}
     tables = {
         name: replace(
             _with_agreement(table, claims), origin=destination.origin, changed_code_cells=changed.get(name, ())
@@ -135,7 +135,7 @@ def render_report(
         for line in render_markdown(tables[table]).split("\n"):
             print_line(line)
         if is_sweep:
-            expansion = next(candidate for candidate in expansions if candidate.table == table)
+            expansion = next(expansion for expansion in expansions if expansion.table == table)
             written += _write_sweep(tables[table], expansion, results, progress, folder)
         print_line(f"written: {_format_paths(written)}")
     curves = CurveReader(results, expansions)

@@ -53,33 +53,34 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     layouts = read_layouts(selection, expansions)
     plan = plan_runs(chosen, profile, site)
     if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
-        for entry in changed:
+        for run in changed:
             # `retire` marks the run and its evaluations as invalid, so that the next plan contains them again
-            retire(site.runs, entry.key, "its code has changed since then")
-        print_line(f"to be repeated: {', '.join(title(entry) for entry in changed)}")
+            retire(site.runs, run.key, "its code has changed since then")
+        print_line(f"to be repeated: {', '.join(title(run) for run in changed)}")
         plan = plan_runs(chosen, profile, site)
-    whole = plan_runs(expansions, profile, site, measured=False) if cell else plan
+    full_plan = plan_runs(expansions, profile, site, measured=False) if cell else plan
     ready = ensure_datasets(plan, table10_datasets(layouts, profile).values(), site)
     outcome, records, ready_s = None, {}, time.monotonic() - started
     if ready.missing:
         outcome = _execute_missing(ready, site)
         records = _read_records(ready, site)
         _print_problems(ready, site, outcome, records)
-        if any(entry.own for entry in expansions):  # a search has stopped some trainings, and its table says which
+        if any(expansion.own for expansion in expansions):
+            # a search has stopped some trainings, and its table says which
             expansions = expand_tables(selection, profile, seeds)
             layouts = read_layouts(selection, expansions)
     else:
         left = f"{len(plan.missing)} wait for data" if plan.missing else "nothing is left to run"
         print_line(f"{sum(run.finished for run in plan.runs)} of {len(plan.runs)} runs are finished; {left}")
-    swept = time.monotonic()
-    prepared = render_report_from_home(selection, layouts, expansions, whole, profile, site)
+    executed = time.monotonic()
+    prepared = render_report_from_home(selection, layouts, expansions, full_plan, profile, site)
     if outcome is not None:
-        _print_times(records.values(), outcome, {"data": ready_s, "report": time.monotonic() - swept})
+        _print_times(records.values(), outcome, {"data": ready_s, "report": time.monotonic() - executed})
     failed = outcome is not None and bool(outcome.failed or outcome.skipped)
-    bad = any(_has_failed(entry, site) for entry in plan.runs)
-    asked = {(entry.table, cell) for entry in chosen for cell in entry.cells}
+    has_failed_run = any(_has_failed(run, site) for run in plan.runs)
+    asked = {(expansion.table, cell) for expansion in chosen for cell in expansion.cells}
     lacks_data = any(where in asked or where[0] == IMAGE_COUNT_TABLE for where in prepared.commands)
-    return 1 if failed or bad or lacks_data else 0
+    return 1 if failed or has_failed_run or lacks_data else 0
 
 
 def _execute_missing(plan: Plan, site: Site) -> Outcome:

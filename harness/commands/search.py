@@ -7,11 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.commands.arguments import (
-    add_profile,
-    non_negative_hours,
-    positive_int,
-)
+from harness.commands.arguments import add_profile, non_negative_hours, positive_int
 from harness.commands.output import pluralize, print_line
 from harness.commands.planning import plan_runs
 from harness.commands.rendering import build_tables, read_layouts
@@ -19,12 +15,7 @@ from harness.commands.results import read_results_without_sync
 from harness.commands.selection import expand_tables, parse_table_names
 from harness.commands.sweep import list_sweeps, plan_or_run, run_sweep
 from harness.commands.sweep_declaration import compose_sweep, save_sweep
-from harness.commands.sweep_options import (
-    SweepOptions,
-    add_settings,
-    add_training_options,
-    parse_setting_values,
-)
+from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options, parse_setting_values
 from harness.config.expand import UNTRAINED, expand, expanded
 from harness.config.members import Expansion
 from harness.config.search_space import Search

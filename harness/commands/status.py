@@ -5,10 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Sequence
 
-from harness.commands.arguments import (
-    add_json,
-    add_selection,
-)
+from harness.commands.arguments import add_json, add_selection
 from harness.commands.output import print_json, print_line
 from harness.commands.planning import plan_runs, warn_of_changed_code
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names

@@ -7,24 +7,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from harness.commands.arguments import (
-    add_profile,
-    comma_separated,
-    positive_int,
-)
+from harness.commands.arguments import add_profile, comma_separated, positive_int
 from harness.commands.output import print_line, print_table, text_table
 from harness.commands.plan import PlanOptions, plan, print_cost_summary
 from harness.commands.run import run
 from harness.commands.sweep_declaration import check_sweep, compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cells
-from harness.config.sweeps import (
-    OPTIONS,
-    declaration,
-    read_sweep,
-    sweep_names,
-    varied,
-)
+from harness.config.sweeps import OPTIONS, declaration, read_sweep, sweep_names, varied
 from harness.config.yaml_document import shown
 from harness.core.atomic_write import write_for_user
 from harness.core.errors import ConfigError

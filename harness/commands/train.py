@@ -6,9 +6,7 @@ import os
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.commands.arguments import (
-    positive_int,
-)
+from harness.commands.arguments import positive_int
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -11,9 +11,7 @@ import tempfile
 import time
 from argparse import ArgumentParser
 
-from harness.commands.arguments import (
-    positive_int,
-)
+from harness.commands.arguments import positive_int
 from harness.commands.output import print_line
 from harness.commands.results import open_store
 from harness.core.errors import ConfigError

@@ -11,11 +11,11 @@ from pathlib import Path
 
 from harness.core.check_result import CheckResult, ok, warn
 from harness.core.errors import UserError
-from harness.doctor import feeding
 from harness.doctor.checkout import check_checkout
 from harness.doctor.cluster import PROBE_TIMEOUT_S, ClusterReport, check_local_ray, check_ray_cluster, check_runs_fit
 from harness.doctor.datasets import check_datasets
 from harness.doctor.decoder import check_decoder
+from harness.doctor.feeding import THROUGHPUT_CHECK, RequiredThroughput, check_throughput, required_throughput
 from harness.doctor.free_space import check_free_space
 from harness.doctor.machine import NodeCheckSettings, local_checks
 from harness.doctor.packages import SETUP_REMEDY, check_packages, check_python_version
@@ -54,31 +54,29 @@ def _node_checks(settings: NodeCheckSettings, plan: Future[Plan], site: Site) ->
             Check(name, partial(check_local_folder, name, folder), STORAGE_REMEDY) for name, folder in folders.items()
         ]
         report: Future[ClusterReport] = run_in_thread(check_local_ray)
-        throughput = Check(
-            feeding.THROUGHPUT_CHECK, lambda: feeding.check_throughput(_throughput_if_known(plan, site)), STORAGE_REMEDY
-        )
-        ray = Check("ray", lambda: report.result().findings, SETUP_REMEDY)
+        throughput = Check(THROUGHPUT_CHECK, lambda: check_throughput(_throughput_if_known(plan, site)), STORAGE_REMEDY)
+        ray = Check("ray", lambda: report.result().results, SETUP_REMEDY)
         first = [*storage, *local_checks(settings, cluster=False), throughput, ray]
         seconds = CHECK_TIMEOUT_S
     else:
         seconds = PROBE_TIMEOUT_S + CHECK_TIMEOUT_S
         report = run_in_thread(
-            lambda: check_ray_cluster(site, replace(settings, appetite=_throughput_if_known(plan, site)))
+            lambda: check_ray_cluster(site, replace(settings, throughput=_throughput_if_known(plan, site)))
         )
-        first = [Check("ray", lambda: report.result().findings, remedy, seconds)]
+        first = [Check("ray", lambda: report.result().results, remedy, seconds)]
     return [
         *first,
         Check("room", lambda: check_runs_fit(plan.result(), site, report.result().resources), remedy, seconds),
     ]
 
 
-def _throughput_if_known(plan: Future[Plan], site: Site) -> feeding.RequiredThroughput | None:
+def _throughput_if_known(plan: Future[Plan], site: Site) -> RequiredThroughput | None:
     """Return how many images per second training needs.
 
     Return None if the plan or the prepared dataset is missing; other checks report this problem.
     """
     try:
-        return feeding.required_throughput(plan.result(), site)
+        return required_throughput(plan.result(), site)
     except UserError:
         return None
 
@@ -88,7 +86,6 @@ def _check_run_states(plan: Plan) -> CheckResult:
     states = Counter(run.status for run in plan.runs)
     summary = ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none requested"
     if states["unreadable"]:
-        return warn(
-            "runs", summary, "`harness status` lists the unreadable runs; delete their folders to run them again"
-        )
+        remedy = "`harness status` lists the unreadable runs; delete their folders to run them again"
+        return warn("runs", summary, remedy)
     return ok("runs", summary)

@@ -34,7 +34,7 @@ class ClusterReport:
     """
 
     resources: NodeResources
-    findings: list[CheckResult]
+    results: list[CheckResult]
 
 
 def check_ray_cluster(site: Site, settings: NodeCheckSettings) -> ClusterReport:
@@ -44,7 +44,7 @@ def check_ray_cluster(site: Site, settings: NodeCheckSettings) -> ClusterReport:
     process = subprocess.run(PROBE_COMMAND, input=request, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)
     if process.returncode == -signal.SIGALRM:
         summary = f"RAY_ADDRESS={site.ray_address}: the port is open, but Ray does not respond"
-        return ClusterReport(resources=[], findings=[fail("ray", summary, "check Ray's head node")])
+        return ClusterReport(resources=[], results=[fail("ray", summary, "check Ray's head node")])
     if process.returncode:
         last_line = (process.stderr.decode(errors="replace").strip() or "no output").splitlines()[-1]
         raise ConfigError(f"checking the nodes failed with exit code {process.returncode}: {last_line}")
@@ -57,11 +57,11 @@ def check_local_ray() -> ClusterReport:
     try:
         version = importlib.metadata.version("ray")
     except importlib.metadata.PackageNotFoundError:
-        return ClusterReport(resources=[], findings=[fail("ray", "Ray is not installed", SETUP_REMEDY)])
+        return ClusterReport(resources=[], results=[fail("ray", "Ray is not installed", SETUP_REMEDY)])
     gpus = gpus_seen()
     resources = {"CPU": float(cores()), "GPU": float(len(gpus))} | reported_resources(gpus)
     summary = f"Ray {version}; a sweep starts a local Ray with {resources['CPU']:g} CPU and {resources['GPU']:g} GPU"
-    return ClusterReport(resources=[resources], findings=[ok("ray", summary)])
+    return ClusterReport(resources=[resources], results=[ok("ray", summary)])
 
 
 def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckResult:

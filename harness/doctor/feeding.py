@@ -33,7 +33,7 @@ class RequiredThroughput:
 
     file: the file that contains the images of `dataset` for training, which are cropped to `image_size` pixels.
     images_s: the number of images that one GPU of the planned type needs per second.
-    images_s_of: the number of images that one GPU needs per second, for each known type of GPU.
+    images_s_by_gpu: the number of images that one GPU needs per second, for each known type of GPU.
     copied: whether runs will read the file from a copy on the node's own disk.
     """
 
@@ -41,7 +41,7 @@ class RequiredThroughput:
     file: str
     image_size: int
     images_s: float
-    images_s_of: dict[str, float] = field(default_factory=dict)
+    images_s_by_gpu: dict[str, float] = field(default_factory=dict)
     copied: bool = False
 
 
@@ -50,7 +50,7 @@ def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     unfinished = [(run, run.images_s) for run in plan.missing if run.spec.pretrains]
     names = {run.dataset for run, _ in unfinished}
     prepared = [open_dataset(name, site.data) for name in names if (site.data / name / "manifest.json").exists()]
-    files = {entry.manifest.dataset: entry for entry in prepared if entry.manifest.encoding == "jpeg"}
+    files = {dataset.manifest.dataset: dataset for dataset in prepared if dataset.manifest.encoding == "jpeg"}
     speeds, planned = assumed_speeds(), plan.scale.machine.assumed_tflops
     requirements = [
         RequiredThroughput(
@@ -58,13 +58,13 @@ def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
             file=str(files[run.dataset].beton_path(run.spec.image_list)),
             image_size=run.cost.form.image_size,
             images_s=images_s,
-            images_s_of={name: images_s * tflops / planned for name, tflops in speeds.items()},
+            images_s_by_gpu={name: images_s * tflops / planned for name, tflops in speeds.items()},
             copied=bool(site.scratch),
         )
         for run, images_s in unfinished
         if run.dataset in files
     ]
-    return max(requirements, key=lambda entry: entry.images_s, default=None)
+    return max(requirements, key=lambda required: required.images_s, default=None)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,7 +83,7 @@ def check_throughput(required: RequiredThroughput | None) -> Iterator[CheckResul
 
     gpus = torch.cuda.device_count()
     if required is not None and gpus:
-        images_s = required.images_s_of.get(torch.cuda.get_device_name(0), required.images_s)
+        images_s = required.images_s_by_gpu.get(torch.cuda.get_device_name(0), required.images_s)
         yield compare_throughput(replace(required, images_s=images_s), gpus, measure_throughput(required))
 
 

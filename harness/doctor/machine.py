@@ -7,8 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.core.check_result import CheckResult
-from harness.doctor import feeding
-from harness.doctor.feeding import RequiredThroughput
+from harness.doctor.feeding import THROUGHPUT_CHECK, RequiredThroughput, check_throughput
 from harness.doctor.gpus import check_gpus, probe_gpus
 from harness.doctor.memory import check_memory, check_shared_memory
 from harness.doctor.open_files import check_open_files
@@ -23,12 +22,12 @@ class NodeCheckSettings:
 
     machine: the type of GPU or CPU for which the runs are planned.
     scratch: the folder on the node's own disk to which datasets are copied, if one is set.
-    appetite: the number of images per second that runs will need, if it is known.
+    throughput: the number of images per second that runs will need, if it is known.
     """
 
     machine: str
     scratch: Path | None
-    appetite: RequiredThroughput | None = None
+    throughput: RequiredThroughput | None = None
 
 
 def check_node(
@@ -38,13 +37,11 @@ def check_node(
 
     `expected` has the package versions of the process that starts the sweep.
     """
-    shared = [Check(entry.name, partial(check_probed_folder, entry, node_id), STORAGE_REMEDY) for entry in probes]
-    throughput = Check(feeding.THROUGHPUT_CHECK, partial(feeding.check_throughput, settings.appetite), STORAGE_REMEDY)
+    shared = [Check(probe.name, partial(check_probed_folder, probe, node_id), STORAGE_REMEDY) for probe in probes]
+    throughput = Check(THROUGHPUT_CHECK, partial(check_throughput, settings.throughput), STORAGE_REMEDY)
     versions = Check("versions", partial(check_node_versions, expected), SETUP_REMEDY)
-    return [
-        replace(entry, node=node)
-        for entry in run_checks([*shared, *local_checks(settings, cluster=True), throughput, versions])
-    ]
+    checks = [*shared, *local_checks(settings, cluster=True), throughput, versions]
+    return [replace(result, node=node) for result in run_checks(checks)]
 
 
 def local_checks(settings: NodeCheckSettings, cluster: bool) -> list[Check]:
@@ -56,7 +53,6 @@ def local_checks(settings: NodeCheckSettings, cluster: bool) -> list[Check]:
         Check("gpus", lambda: check_gpus(settings.machine, probe_gpus()), "check whether `nvidia-smi` responds"),
     ]
     if settings.scratch is not None:
-        checks.append(
-            Check("HARNESS_SCRATCH", partial(check_local_folder, "HARNESS_SCRATCH", settings.scratch), STORAGE_REMEDY)
-        )
+        check_scratch = partial(check_local_folder, "HARNESS_SCRATCH", settings.scratch)
+        checks.append(Check("HARNESS_SCRATCH", check_scratch, STORAGE_REMEDY))
     return checks

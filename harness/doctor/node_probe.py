@@ -65,7 +65,7 @@ def main() -> None:
     except ConfigError as error:
         findings.append(failed("ray", error, ADDRESS_REMEDY))
     with out:
-        pickle.dump(ClusterReport(resources=resources_by_node, findings=findings), out)
+        pickle.dump(ClusterReport(resources=resources_by_node, results=findings), out)
 
 
 def _check_cluster_size(address: str, nodes: list[dict[str, Any]]) -> CheckResult:

@@ -20,11 +20,7 @@ MAX_NAMED_PACKAGES = 8  # the number of packages that are listed by name; all ot
 
 def check_node_versions(expected: dict[str, str]) -> CheckResult:
     """Compare the package versions of this process with those of the process that starts the sweep."""
-    from harness.scheduling.versions import (
-        SAME_VERSIONS,  # noqa: PLC0415  # imports Ray
-        differences,  # noqa: PLC0415  # imports Ray
-        versions,  # noqa: PLC0415  # imports Ray
-    )
+    from harness.scheduling.versions import SAME_VERSIONS, differences, versions  # noqa: PLC0415  # imports Ray
 
     own = versions()
     if differing := differences(own, expected):
@@ -55,7 +51,8 @@ def check_packages() -> CheckResult:
     if not differing:
         return ok("packages", f"{len(pinned)} match requirements.lock")
     more = f" and {len(differing) - MAX_NAMED_PACKAGES} more" if len(differing) > MAX_NAMED_PACKAGES else ""
-    summary = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {', '.join(differing[:MAX_NAMED_PACKAGES])}{more}"
+    named = ", ".join(differing[:MAX_NAMED_PACKAGES])
+    summary = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {named}{more}"
     return warn("packages", summary, SETUP_REMEDY)
 
 

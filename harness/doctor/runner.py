@@ -22,7 +22,7 @@ class Check:
     """A function that checks something; `remedy` is reported if the function raises an error or takes too long."""
 
     name: str
-    look: Callable[[], CheckResult | Iterable[CheckResult]]
+    function: Callable[[], CheckResult | Iterable[CheckResult]]
     remedy: str
     seconds: float = CHECK_TIMEOUT_S
 
@@ -47,7 +47,7 @@ def run_checks(checks: Iterable[Check]) -> Iterator[CheckResult]:
     A check that raises an error or takes too long has failed.
     """
     began = time.monotonic()
-    pending = [(check, run_in_thread(partial(_as_list, check.look))) for check in checks]
+    pending = [(check, run_in_thread(partial(_as_list, check.function))) for check in checks]
     for check, future in pending:
         try:
             yield from future.result(max(0.0, began + check.seconds - time.monotonic()))

@@ -27,20 +27,20 @@ MAX_CLOCK_SKEW_S = (
     2.0  # largest accepted difference in seconds between the clock of the storage and the clock of the node
 )
 STORAGE_REMEDY = "check with `stat` whether the storage of the folder responds"
-TOKEN_FILE, CONTESTED_FILE = "word.json", "first"
+TOKEN_FILE, CONTESTED_FILE = "token.json", "first"
 
 
 @dataclass(frozen=True, kw_only=True)
 class FolderProbe:
     """A hidden folder `path` in which this process and the nodes exchange files, to test the folder that contains it.
 
-    This process first writes a file that contains `word`, which every node must be able to read.
+    This process first writes a file that contains `token`, which every node must be able to read.
     """
 
     name: str
     folder: Path
     path: Path
-    word: str
+    token: str
 
 
 def existing_parent(folder: Path) -> Path:
@@ -59,7 +59,7 @@ def open_folder_probe(name: str, folder: Path) -> Iterator[FolderProbe]:
     path.mkdir()
     try:
         write_json(path / TOKEN_FILE, token)
-        yield FolderProbe(name=name, folder=folder, path=path, word=token)
+        yield FolderProbe(name=name, folder=folder, path=path, token=token)
     finally:
         shutil.rmtree(path)
 
@@ -78,7 +78,7 @@ def check_probed_folder(probe: FolderProbe, node_id: str) -> CheckResult:
     except OSError as error:
         summary = f"{folder} is not shared: a file that the driver wrote is missing here ({error.strerror})"
         return fail(name, summary, f"mount shared storage at {folder} on every node, or set {name} to another folder")
-    if probe.word not in token:
+    if probe.token not in token:
         return fail(name, f"{folder} returns other data than was written: {token[:80]!r}", "check the file system")
     try:
         seconds = statistics.median(
@@ -90,7 +90,8 @@ def check_probed_folder(probe: FolderProbe, node_id: str) -> CheckResult:
         )
         problem = _exclusivity_problem(probe.path / f"{node_id}-runs") if name == "HARNESS_HOME" else ""
         write_json(
-            reply_path(probe, node_id), {"word": probe.word, "first": _create_exclusively(probe.path / CONTESTED_FILE)}
+            reply_path(probe, node_id),
+            {"token": probe.token, "first": _create_exclusively(probe.path / CONTESTED_FILE)},
         )
     except OSError as error:
         return unwritable_result(name, folder, error)

@@ -66,7 +66,7 @@ def test_plans_without_runs_and_clusters_without_nodes(plan: Plan, here: Site) -
 def test_the_resources_of_a_local_ray() -> None:
     """Check that `harness doctor` reports the CPUs of this machine if a sweep would start Ray here."""
     found = check_local_ray()
-    assert [one.state for one in found.findings] == ["ok"]
+    assert [one.state for one in found.results] == ["ok"]
     assert found.resources[0]["CPU"] >= 1
 
 
@@ -77,7 +77,7 @@ def test_an_address_without_ray(here: Site) -> None:
         free.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{free.getsockname()[1]}"
         seen = check_ray_cluster(replace(here, ray_address=address), QUESTION)
-    (found,) = seen.findings
+    (found,) = seen.results
     assert (found.name, found.state, seen.resources) == ("ray", "fail", [])
     assert f"RAY_ADDRESS={address}: no Ray answers there" in found.found
     assert "unset RAY_ADDRESS" in found.remedy
@@ -95,7 +95,7 @@ def test_an_address_that_never_answers(here: Site, monkeypatch: pytest.MonkeyPat
         silent.bind(("127.0.0.1", 0))
         silent.listen()
         seen = check_ray_cluster(replace(here, ray_address=f"127.0.0.1:{silent.getsockname()[1]}"), QUESTION)
-    (found,) = seen.findings
+    (found,) = seen.results
     assert (found.state, "the port is open, but Ray does not respond" in found.found) == ("fail", True)
 
 
@@ -109,10 +109,10 @@ def test_the_error_of_a_failed_visit(here: Site, monkeypatch: pytest.MonkeyPatch
 def test_findings_are_read_back(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the results of checks in a separate process are passed to the main process unchanged."""
     finding = CheckResult(name="gpus", state="warn", found="none", remedy="a cluster", node="node-1")
-    told = pickle.dumps(cluster.ClusterReport(resources=[{"CPU": 4.0}], findings=[finding]))
+    told = pickle.dumps(cluster.ClusterReport(resources=[{"CPU": 4.0}], results=[finding]))
     monkeypatch.setattr(
         cluster, "PROBE_COMMAND", [sys.executable, "-c", f"import sys; sys.stdout.buffer.write({told!r})"]
     )
     seen = check_ray_cluster(replace(here, ray_address="head:6379"), QUESTION)
-    assert seen.findings == [finding]
+    assert seen.results == [finding]
     assert seen.resources == [{"CPU": 4.0}]

@@ -81,7 +81,7 @@ def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., P
     assert wanted is not None
     assert (Path(wanted.file), wanted.image_size) == (tmp_path / "places365-stand-in" / "train.beton", 16)
     assert wanted.images_s > 0
-    known = wanted.images_s_of
+    known = wanted.images_s_by_gpu
     assert known["NVIDIA H100 80GB HBM3"] / known["NVIDIA L4"] == pytest.approx(135.6 / 12.95, rel=0.01)
 
 

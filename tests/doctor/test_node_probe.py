@@ -42,13 +42,13 @@ def test_every_node_reports_its_findings(address: str, tmp_path: Path) -> None:
     """Check that every node reports its folders, limits and versions, and that no test file is left behind."""
     here = Site(home=tmp_path / "home", data=tmp_path / "data", tracking_uri="", ray_address=address)
     cluster = check_ray_cluster(here, replace(QUESTION, scratch=tmp_path / "scratch"))
-    told = {one.name: one for one in cluster.findings}
+    told = {one.name: one for one in cluster.results}
     on_nodes = ["HARNESS_HOME", "HARNESS_DATA", *OWN, "HARNESS_SCRATCH", "versions"]
     assert list(told) == ["ray", *on_nodes]
-    assert {one.state for one in cluster.findings} <= {"ok", "warn"}, cluster.findings
+    assert {one.state for one in cluster.results} <= {"ok", "warn"}, cluster.results
     assert f" at {address}: 2 nodes, 1 CPU, " in told["ray"].found
     for name in on_nodes:
-        seen = [one.node for one in cluster.findings if one.name == name]
+        seen = [one.node for one in cluster.results if one.name == name]
         assert len(seen) == len(set(seen)) == 2, "the two nodes must have different names"
     assert sorted(one.get("CPU", 0) for one in cluster.resources) == [0, 1]
     assert list(tmp_path.iterdir()) == []
@@ -74,7 +74,7 @@ def test_partly_shared_storage_is_detected(tmp_path: Path) -> None:
         answers = {name: check_node(QUESTION, [place], versions(), name, number) for name, number in nodes.items()}
         assert list(node_probe._check_replies(place, answers, nodes)) == []
         reply_path(place, "3").unlink()
-        write_json(reply_path(place, "2"), {"word": place.word, "first": True})
+        write_json(reply_path(place, "2"), {"token": place.token, "first": True})
         lost, twice = node_probe._check_replies(place, answers, nodes)
     assert (lost.node, lost.state, "cannot be read here" in lost.found) == ("three", "fail", True)
     assert (twice.state, "one, two each created the same file" in twice.found) == ("fail", True)

@@ -41,7 +41,7 @@ def test_storage_that_is_not_shared_is_reported(tmp_path: Path) -> None:
     with open_folder_probe("HARNESS_HOME", tmp_path / "driver") as place:
         other = check_probed_folder(replace(place, path=tmp_path / "node"), "node")
         assert (other.state, "is not shared" in other.found) == ("fail", True)
-        assert check_probed_folder(replace(place, word="another"), "node").state == "fail"
+        assert check_probed_folder(replace(place, token="another"), "node").state == "fail"
         assert not reply_path(place, "node").exists()
 
 
@@ -51,7 +51,7 @@ def test_only_one_visitor_creates_the_common_file(tmp_path: Path) -> None:
         assert [check_probed_folder(place, name).state for name in ("one", "two")] == ["ok", "ok"]
         told = [json.loads(reply_path(place, name).read_text()) for name in ("one", "two")]
     assert [one["first"] for one in told] == [True, False]
-    assert {one["word"] for one in told} == {place.word}
+    assert {one["token"] for one in told} == {place.token}
     assert list(tmp_path.iterdir()) == []
 
 
