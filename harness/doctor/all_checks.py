@@ -15,12 +15,12 @@ from harness.doctor.checkout import check_checkout
 from harness.doctor.cluster import PROBE_TIMEOUT_S, ClusterReport, check_local_ray, check_ray_cluster, check_runs_fit
 from harness.doctor.datasets import check_datasets
 from harness.doctor.decoder import check_decoder
-from harness.doctor.feeding import THROUGHPUT_CHECK, RequiredThroughput, check_throughput, required_throughput
 from harness.doctor.free_space import check_free_space
 from harness.doctor.machine import NodeCheckSettings, local_checks
 from harness.doctor.packages import SETUP_REMEDY, check_packages, check_python_version
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY, check_local_folder
+from harness.doctor.throughput import THROUGHPUT_CHECK, RequiredThroughput, check_throughput, required_throughput
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 

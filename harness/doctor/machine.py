@@ -7,13 +7,13 @@ from functools import partial
 from pathlib import Path
 
 from harness.core.check_result import CheckResult
-from harness.doctor.feeding import THROUGHPUT_CHECK, RequiredThroughput, check_throughput
 from harness.doctor.gpus import check_gpus, probe_gpus
 from harness.doctor.memory import check_memory, check_shared_memory
 from harness.doctor.open_files import check_open_files
 from harness.doctor.packages import SETUP_REMEDY, check_node_versions
 from harness.doctor.runner import Check, run_checks
 from harness.doctor.storage import STORAGE_REMEDY, FolderProbe, check_local_folder, check_probed_folder
+from harness.doctor.throughput import THROUGHPUT_CHECK, RequiredThroughput, check_throughput
 
 
 @dataclass(frozen=True, kw_only=True)

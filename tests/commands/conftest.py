@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from harness.config.expand import expand
+from harness.specs.pretraining import Pretrain
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout, with_golden_home
 
@@ -26,3 +33,24 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     return tmp_path
+
+
+@pytest.fixture
+def home_with_garbage(
+    runs: Runs, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> tuple[Path, Path]:
+    """Make two folders that `harness gc` can remove: checkpoints of a finished run, and a run that no table needs."""
+    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    for table in (tmp_path / "experiments" / "tables").iterdir():
+        if table.name != "table5b.yaml":
+            table.unlink()
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
+    subject = expand("5b", "laptop", seeds=1).members[0].subject
+    assert isinstance(subject, Pretrain)
+    spent = runs.folder(write(subject, "done").key) / "checkpoints"
+    other = runs.folder(write(replace(subject, recipe_version=1234), "done").key)
+    for folder in (spent, other):
+        folder.mkdir(exist_ok=True)
+        (folder / "bulk").write_bytes(b"0" * 10**6)
+    return spent, other

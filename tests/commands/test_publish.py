@@ -116,20 +116,6 @@ def test_what_cannot_be_published(
     assert not (tmp_path / "out").exists()
 
 
-def test_export_of_a_seed(
-    checkout: Checkout, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that `harness export` needs no format, and takes the encoder of the given seed."""
-    monkeypatch.chdir(checkout.elsewhere)
-    trained, missing, _ = (member.subject_key for member in expand("5b", "laptop", cell="byol").members)
-    assert main(["export", "table5b:byol", "--seed", "0"]) == 0
-    assert [path.name for path in checkout.elsewhere.iterdir()] == [f"resnet_tiny-{trained}.safetensors"]
-    assert main(["export", "table5b:byol", "--seed", "1"]) == 2
-    assert missing in capsys.readouterr().err
-    assert main(["export", "table5b:byol:0", "--seed", "1"]) == 2
-    assert "already names a seed" in capsys.readouterr().err
-
-
 def test_published_results(checkout: Checkout, tmp_path: Path) -> None:
     """Check that published results contain everything that README.md names, and numbers that the Hub can show."""
     for path in (checkout.root / "tables").glob("*.yaml"):

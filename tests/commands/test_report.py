@@ -1,8 +1,7 @@
-"""Test what `harness report` and `harness explain` print about finished runs, also if HARNESS_HOME is read-only."""
+"""Test what `harness report` prints about finished runs, also if HARNESS_HOME is read-only."""
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -20,27 +19,6 @@ from harness.tracking.runs_folder import Runs
 from harness.tracking.sqlite_store import SqliteStore
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, as_before
-
-
-def contents(folder: Path) -> dict[Path, bytes]:
-    """Return the content of every file below a folder."""
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-
-@pytest.mark.parametrize("tracked", [True, False], ids=["a local MLflow", "none"])
-def test_explain_writes_nothing(checkout: Checkout, capsys: pytest.CaptureFixture[str], tracked: bool) -> None:
-    """Check that `harness explain` changes no file in HARNESS_HOME, with or without a local MLflow database."""
-    if not tracked:
-        (checkout.home / "mlflow.db").unlink()
-    before = contents(checkout.home)
-    assert main(["explain", "table5b:byol:0", "--json"]) == 0
-    told = capsys.readouterr()
-    (seed,) = json.loads(told.out)["seeds"]
-    evaluation = seed["runs"]["evaluation"]
-    assert (seed["state"], told.err) == ("done", "")
-    assert evaluation["results"]["linear_imagenet.top1"] > 0
-    assert evaluation["mlflow_run"].startswith("memory-") != tracked
-    assert contents(checkout.home) == before
 
 
 def test_a_read_only_home_without_an_mlflow_database(

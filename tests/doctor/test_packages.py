@@ -1,4 +1,4 @@
-"""Test how `harness doctor` checks installed packages, the Python version and the image decoder."""
+"""Test how `harness doctor` checks installed packages and the Python version."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ import pytest
 
 from harness.config.expand import expand
 from harness.data.preparation.prepare import prepare_dataset
-from harness.doctor.feeding import (
+from harness.doctor.throughput import (
     MeasuredThroughput,
     RequiredThroughput,
     check_throughput,

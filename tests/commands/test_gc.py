@@ -1,4 +1,4 @@
-"""Test `harness gc`, which removes files only after confirmation, and `harness export-results`."""
+"""Test `harness gc`, which removes files only after confirmation."""
 
 from __future__ import annotations
 
@@ -6,51 +6,26 @@ import errno
 import shutil
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from harness.cli import main
 from harness.config.expand import expand
-from harness.specs.pretraining import Pretrain
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.mlflow_tags import NAME
 from harness.tracking.record import Record
 from harness.tracking.results_file import ResultsFile
-from harness.tracking.runs_folder import Runs
-from harness.tracking.sqlite_store import store_at
-from tests.support import CHECKOUT
-
-
-@pytest.fixture
-def home(
-    runs: Runs, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> tuple[Path, Path]:
-    """Make two folders that `harness gc` can remove: checkpoints of a finished run, and a run that no table needs."""
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
-    for table in (tmp_path / "experiments" / "tables").iterdir():
-        if table.name != "table5b.yaml":
-            table.unlink()
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    subject = expand("5b", "laptop", seeds=1).members[0].subject
-    assert isinstance(subject, Pretrain)
-    spent = runs.folder(write(subject, "done").key) / "checkpoints"
-    other = runs.folder(write(replace(subject, recipe_version=1234), "done").key)
-    for folder in (spent, other):
-        folder.mkdir(exist_ok=True)
-        (folder / "bulk").write_bytes(b"0" * 10**6)
-    return spent, other
 
 
 def gc(*options: str) -> None:
     assert main(["gc", *options]) == 0
 
 
-def test_without_a_terminal_nothing_is_removed(home: tuple[Path, Path], capsys: pytest.CaptureFixture[str]) -> None:
+def test_without_a_terminal_nothing_is_removed(
+    home_with_garbage: tuple[Path, Path], capsys: pytest.CaptureFixture[str]
+) -> None:
     """Check that `harness gc` without a terminal only lists files, and that `--yes` keeps runs of other checkouts."""
-    spent, other = home
+    spent, other = home_with_garbage
     gc()
     told = capsys.readouterr().out
     assert f"{spent}  (the run is done)" in told
@@ -66,10 +41,10 @@ def test_without_a_terminal_nothing_is_removed(home: tuple[Path, Path], capsys: 
 
 @pytest.mark.parametrize(("answer", "stays"), [("", True), ("no", True), ("y", False), ("Yes", False)])
 def test_files_are_removed_only_after_a_yes(
-    home: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, answer: str, stays: bool
+    home_with_garbage: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, answer: str, stays: bool
 ) -> None:
     """Check that files are removed only if the user answers yes."""
-    spent, other = home
+    spent, other = home_with_garbage
     asked: list[str] = []
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     monkeypatch.setattr("builtins.input", lambda question: asked.append(question) or answer)
@@ -79,10 +54,10 @@ def test_files_are_removed_only_after_a_yes(
 
 
 def test_files_that_cannot_be_removed_are_reported(
-    home: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    home_with_garbage: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that files that cannot be removed are reported without a traceback, and that the others are removed."""
-    spent, other = home
+    spent, other = home_with_garbage
     remove = shutil.rmtree
 
     def refuse(path: Path) -> None:
@@ -98,7 +73,7 @@ def test_files_that_cannot_be_removed_are_reported(
 
 
 def test_more_seeds_than_declared(
-    home: tuple[Path, Path],
+    home_with_garbage: tuple[Path, Path],
     write: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -108,7 +83,7 @@ def test_more_seeds_than_declared(
 
     `harness gc --runs` does not list runs of additional seeds, and `harness export-results` exports them.
     """
-    _, other = home
+    _, other = home_with_garbage
     keys = {write(spec, "done").key for one in expand("5b", "laptop", 5, "byol").members for spec in one.specs.values()}
     gc("--runs")
     named = [line for line in capsys.readouterr().out.splitlines() if "no table of this checkout names it" in line]
@@ -117,26 +92,3 @@ def test_more_seeds_than_declared(
     assert main(["export-results", str(tmp_path / "results.json")]) == 0
     assert set(ResultsFile(tmp_path / "results.json").keys()) == keys
     assert len(keys) == 10
-
-
-def test_results_to_an_unwritable_folder(
-    elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that a results file that cannot be written gives one line and exit code 2."""
-    monkeypatch.setattr("harness.commands.export_results.plan_all_tables", lambda _site: [])  # planning takes seconds
-    (elsewhere / "file").touch()
-    assert main(["export-results", "file/results.json"]) == 2
-    (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith("harness: file/results.json cannot be written")
-
-
-@pytest.mark.usefixtures("home")
-def test_sync_plans_the_tables_only_to_name_new_runs(
-    runs: Runs, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main(["sync"]) == 0
-    found = store_at(f"sqlite:///{runs.path.parent / 'mlflow.db'}").find(runs.keys())
-    assert [run.labels[NAME] for run in found.values() if "table.5b" in run.labels] == ["table5b/byol/seed0/pretrain"]
-    monkeypatch.setattr("harness.commands.sync.plan_all_tables", lambda _: pytest.fail("the tables were planned"))
-    assert main(["sync"]) == 0
-    assert [line.split(" runs sent")[0] for line in capsys.readouterr().out.splitlines()] == ["2 of 2", "0 of 2"]

@@ -1,0 +1,48 @@
+"""Test how a run is named by its key or by its cell."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import pytest
+
+from harness.commands.addresses import resolve_cell, resolve_run_key
+from harness.config.expand import expand
+from harness.core.errors import ConfigError
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+
+
+def test_how_a_run_can_be_named(runs: Runs, write: Callable[..., Record]) -> None:
+    """Check that a run can be named by its key, the beginning of its key, or its cell and seed."""
+    members = expand("5b", "laptop", cell="byol").members
+    keys = [write(member.subject, "done").key for member in members]
+    assert resolve_run_key("table5b:byol", "laptop", runs) == resolve_run_key("5b:byol:0", "laptop", runs) == keys[0]
+    assert [resolve_run_key(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
+    for seed in (4, 10**9):
+        assert [member.seed for member in resolve_cell(f"5b:byol:{seed}", "laptop").members] == [seed], (
+            "seeds beyond the declared ones must be found"
+        )
+    for key in keys:
+        assert resolve_run_key(key, "laptop", runs) == resolve_run_key(key[:8], "laptop", runs) == key
+
+
+@pytest.mark.parametrize(
+    ("address", "said"),
+    [
+        ("5b:", "name a run by its key, or by table and cell, such as table5b:byol"),
+        ("5b:byol:first", "the seed must be a number"),
+        ("4a:byol_detection:1", "the seeds of this cell are 0"),
+        ("", "matches the keys of 2 runs"),
+        ("xyz", "there is no run xyz in "),
+    ],
+)
+def test_an_address_without_a_single_run_is_refused(
+    runs: Runs, write: Callable[..., Record], address: str, said: str
+) -> None:
+    """Check that a name that does not identify a single run, such as `5b:`, is refused with one sentence."""
+    for member in expand("5b", "laptop", seeds=2, cell="byol").members:
+        write(member.subject, "done")
+    with pytest.raises(ConfigError, match=re.escape(said)):
+        resolve_run_key(address, "laptop", runs)
