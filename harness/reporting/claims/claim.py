@@ -51,7 +51,7 @@ class Claim:
 
     @property
     def comparisons(self) -> dict[str, Comparison]:
-        return {name: form for name in COMPARISON_FIELDS if (form := getattr(self, name)) is not None}
+        return {name: comparison for name in COMPARISON_FIELDS if (comparison := getattr(self, name)) is not None}
 
     @property
     def comparison(self) -> Comparison:

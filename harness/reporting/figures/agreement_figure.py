@@ -19,13 +19,10 @@ from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
 CSV_COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", "collapsed")
-MIN_HEIGHT_IN, ROW_HEIGHT_IN = (
-    3.6,
-    0.14,
-)  # the least height of the figure, and the height of a table in the ranking, in inches
-TABLE_MARKER_X = (
-    -1.25
-)  # where the ranking shows the marker of each table, to the left of the lowest possible correlation
+MIN_HEIGHT_IN = 3.6
+ROW_HEIGHT_IN = 0.14  # the height of a table in the ranking
+# where the ranking shows the marker of each table, to the left of the lowest possible correlation
+TABLE_MARKER_X = -1.25
 
 
 def render_agreement_figure(tables: Iterable[Table]) -> dict[str, bytes]:

@@ -20,11 +20,11 @@ STAND_IN_WARNING = "; small runs on stand-in data, so do not expect the paper's 
 
 
 def build_figure(figure: FigureLayout, tables: Mapping[str, Table], curves: CurveReader) -> FigureData:
-    reader = _PanelBuilder(figure, tables, curves)
+    builder = _PanelBuilder(figure, tables, curves)
     letters = (
         [f"({chr(ord('a') + number)})" for number in range(len(figure.panels))] if len(figure.panels) > 1 else [""]
     )
-    panels = tuple(reader.panel(letter, panel) for letter, panel in zip(letters, figure.panels, strict=True))
+    panels = tuple(builder.panel(letter, panel) for letter, panel in zip(letters, figure.panels, strict=True))
     used_tables = [tables[table] for table in figure.table_ids()]
     here = "".join(f", {scale}" for scale in dict.fromkeys(table.scale_note for table in used_tables) if scale)
     warning = STAND_IN_WARNING if any(table.stand_in for table in used_tables) else ""
@@ -54,9 +54,8 @@ def _profile_notes(figure: FigureLayout, tables: Mapping[str, Table]) -> Iterato
     """Yield notes on the settings that the profile changed, and on cells whose runs no longer differ as a result."""
     for name in figure.table_ids():
         cells = dict.fromkeys(reference.cell for reference in figure.cell_references() if reference.table == name)
-        if replaced := describe_replacements(
-            tables[name], {cell: all_replacements(tables[name], cell) for cell in cells}
-        ):
+        replacements = {cell: all_replacements(tables[name], cell) for cell in cells}
+        if replaced := describe_replacements(tables[name], replacements):
             yield f"This profile uses other settings than the paper: {replaced}."
         yield from equal_cell_notes(tables[name], cells)
 
@@ -66,12 +65,14 @@ class _PanelBuilder:
 
     def __init__(self, figure: FigureLayout, tables: Mapping[str, Table], curves: CurveReader) -> None:
         self._figure, self._tables, self._curves = figure, tables, curves
-        self._looks = figure.series_styles()
+        self._styles = figure.series_styles()
 
     def panel(self, letter: str, panel: PanelLayout) -> PanelData:
         """Return a panel with its numbers; for learning curves, the x axis is as long as our training."""
         if not panel.curves:
-            return PanelData(letter, panel, tuple(trace for series in panel.series for trace in self._series(series)))
+            return PanelData(
+                letter, panel, tuple(trace for series in panel.series for trace in self._series_traces(series))
+            )
         lengths = [self._curves.epochs(curve.table, curve.cell) for curve in panel.curves]
         epochs = float(max((length for length in lengths if length is not None), default=self._figure.epochs))
         scaled = replace(panel, x=replace(panel.x, range=(0.0, epochs)))
@@ -79,59 +80,47 @@ class _PanelBuilder:
             letter, scaled, tuple(trace for curve in panel.curves for trace in self._curve_traces(curve, epochs))
         )
 
-    def _series(self, series: SeriesLayout) -> Iterator[Trace]:
+    def _series_traces(self, series: SeriesLayout) -> Iterator[Trace]:
         """Yield the points of a series, first the paper's numbers and then ours."""
         for side in _SIDES:
-            points = [self._number(side, point_layout, series) for point_layout in series.points]
+            points = [self._point(side, point_layout, series) for point_layout in series.points]
             if series.against is not None:
-                baseline = self._number(side, PointLayout(x=0, cell=series.against), series).y
+                baseline = self._point(side, PointLayout(x=0, cell=series.against), series).y
                 points = [_minus_baseline(point, baseline) for point in points]
-            yield Trace(series.label, side, "points", self._looks[series.label], tuple(points))
+            yield Trace(series.label, side, "points", self._styles[series.label], tuple(points))
 
-    def _number(self, side: Side, point_layout: PointLayout, series: SeriesLayout) -> DataPoint:
-        if point_layout.cell is None:
-            return DataPoint(x=point_layout.x, status="awaited" if side == "ours" else "", layout=point_layout)
-        table = self._tables[point_layout.table or series.table]
-        return replace(
-            _point_from_table(side, point_layout.x, table, point_layout.cell, series.metric), layout=point_layout
-        )
+    def _point(self, side: Side, layout: PointLayout, series: SeriesLayout) -> DataPoint:
+        if layout.cell is None:
+            return DataPoint(x=layout.x, status="awaited" if side == "ours" else "", layout=layout)
+        table = self._tables[layout.table or series.table]
+        return replace(_point_from_table(side, layout.x, table, layout.cell, series.metric), layout=layout)
 
-    def _curve_traces(self, curve_layout: CurveLayout, epochs: float) -> Iterator[Trace]:
+    def _curve_traces(self, layout: CurveLayout, epochs: float) -> Iterator[Trace]:
         """Yield our learning curve, the values in the paper's text, and both final results, ours and the paper's.
 
         If the paper's training had more epochs than ours, the paper's values are drawn at the same fraction of the
         training.
         """
-        style = self._looks[curve_layout.label]
-        curve = self._curves.curve(curve_layout.table, curve_layout.cell, curve_layout.metric)
-        origin = DataPoint(x=0.0, table=curve_layout.table, cell=curve_layout.cell, metric=curve_layout.metric)
+        style = self._styles[layout.label]
+        curve = self._curves.curve(layout.table, layout.cell, layout.metric)
+        origin = DataPoint(x=0.0, table=layout.table, cell=layout.cell, metric=layout.metric)
         known = replace(origin, status=_status(curve), run_keys=tuple(curve.run_keys.values()))
         spread = [
-            replace(
-                known,
-                x=spread_at_epoch.epoch,
-                y=spread_at_epoch.mean,
-                low=spread_at_epoch.low,
-                high=spread_at_epoch.high,
-            )
-            for spread_at_epoch in curve.epoch_summaries()
+            replace(known, x=summary.epoch, y=summary.mean, low=summary.low, high=summary.high)
+            for summary in curve.epoch_summaries()
         ]
-        yield Trace(curve_layout.label, "ours", "curve", style, tuple(spread) or (known,))
+        yield Trace(layout.label, "ours", "curve", style, tuple(spread) or (known,))
         for seed, line in curve.seeds_ahead().items():
             seed_point = replace(known, run_keys=(curve.run_keys[seed],))
-            yield Trace(
-                curve_layout.label, "ours", "beyond", style, tuple(replace(seed_point, x=x, y=y) for x, y in line)
-            )
+            yield Trace(layout.label, "ours", "beyond", style, tuple(replace(seed_point, x=x, y=y) for x, y in line))
         share = epochs / self._figure.epochs
-        if curve_layout.paper:
-            text = tuple(replace(origin, x=x * share, y=y) for x, y in curve_layout.paper)
-            yield Trace(curve_layout.label, "paper", "points", style, text)
-        if curve_layout.end is not None:
+        if layout.paper:
+            text = tuple(replace(origin, x=x * share, y=y) for x, y in layout.paper)
+            yield Trace(layout.label, "paper", "points", style, text)
+        if layout.end is not None:
             for side in _SIDES:
-                end = _point_from_table(
-                    side, epochs, self._tables[curve_layout.table], curve_layout.cell, curve_layout.end
-                )
-                yield Trace(curve_layout.label, side, "points", style, (end,))
+                end = _point_from_table(side, epochs, self._tables[layout.table], layout.cell, layout.end)
+                yield Trace(layout.label, side, "points", style, (end,))
 
 
 def _point_from_table(side: Side, x: float, table: Table, cell: str, metric: str) -> DataPoint:

@@ -19,8 +19,9 @@ PALETTE = ("#004488", "#BB5566", "#DDAA33", "#000000")
 MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
 GREY = "0.35"
 COLUMN_WIDTH_IN, PAGE_WIDTH_IN = 3.35, 6.9  # the width of a text column and of a whole page, in inches
-PANEL_HEIGHT_IN = 2.2  # the height of a panel in inches
+PANEL_HEIGHT_IN = 2.2
 DPI = 300
+LOG_AXIS_RATIO = 20  # an axis is logarithmic if its largest value is at least this many times its smallest one
 
 MATPLOTLIB_STYLE: dict[str, Any] = {
     "font.family": "DejaVu Sans",  # matplotlib contains this font, so it is always available
@@ -61,8 +62,3 @@ def render_images(draw: Callable[[], Figure], name: str) -> dict[str, bytes]:
             figure.savefig(out, format=suffix, metadata=metadata)
             contents[suffix] = out.getvalue()
     return contents
-
-
-LOG_AXIS_RATIO = (
-    20  # if the largest value of a setting is at least this many times the smallest one, its axis is logarithmic
-)

@@ -10,10 +10,8 @@ from harness.specs.views import View
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric
 
-AUGMENTATION_TABLE, IMAGE_COUNT_TABLE = (
-    "6",
-    "10",
-)  # Table 6 shows settings of the configuration, and Table 10 shows image counts
+AUGMENTATION_TABLE = "6"
+IMAGE_COUNT_TABLE = "10"
 
 # The datasets in Table 10, which lists VOC 2007 only once, for both classification and detection.
 COUNTED_DATASETS = (

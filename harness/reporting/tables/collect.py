@@ -4,17 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from harness.config.members import Expansion, Member
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
 from harness.tracking.store import Stored
-
-if TYPE_CHECKING:
-    pass
-
 
 # the prefix of all metrics that the pretraining itself reports, such as alignment
 PRETRAIN_METRIC_PREFIX = "pretrain."

@@ -20,9 +20,8 @@ SIGNIFICANCE_LEVEL = 0.05  # significance level of each of the two tests
 MIN_SEEDS = 3
 MAX_SEEDS = 50
 PAPER_SEEDS = 3
-PAPER_MAX_HIDDEN_HALF_RANGE = (
-    0.25  # the paper prints "± x", half the range of its results, only if x is above 0.25 points
-)
+# the paper prints "± x", half the range of its results, only if x is above 0.25 points
+PAPER_MAX_HIDDEN_HALF_RANGE = 0.25
 # the expected difference between the highest and lowest of three numbers from a standard normal distribution
 EXPECTED_RANGE_OF_THREE = 1.6926
 ROUNDING_VARIANCE = 0.1**2 / 12  # the variance of the error that the paper makes by rounding to one decimal

@@ -5,16 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.bold import best_numbers
 from harness.reporting.tables.row_labels import format_row_labels
 from harness.reporting.tables.table import Side, Table, column_headings, column_sides, visible_rows
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True)
@@ -81,11 +77,13 @@ def html_body_rows(table: Table) -> Iterator[HtmlRow]:
     ]
     for row in visible_rows(table):
         cells = cells_by_group(row)
-        parts: list[HtmlCell | None] = []
+        html_cells: list[HtmlCell | None] = []
         for column, shown_sides in columns:
             number = table.numbers.get((cells.get(column.group, ""), column.metric))
             heading_text = ", ".join(column.headings)
             for side in shown_sides:
                 is_best = number is not None and (number.cell, number.metric, side) in best
-                parts.append(HtmlCell(number, side, side == shown_sides[0], is_best, heading_text) if number else None)
-        yield HtmlRow(table.layout.row_name(row), format_row_labels(table, row), tuple(parts))
+                html_cells.append(
+                    HtmlCell(number, side, side == shown_sides[0], is_best, heading_text) if number else None
+                )
+        yield HtmlRow(table.layout.row_name(row), format_row_labels(table, row), tuple(html_cells))

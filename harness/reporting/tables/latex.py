@@ -78,15 +78,15 @@ def _body_lines(text_table: TextTable, separate_groups: bool) -> Iterator[str]:
     for number, row in enumerate(text_table.body):
         if separate_groups and number and row[0].rows:
             yield "\\midrule"
-        yield " & ".join(_latex_cell(entry) for entry in row) + " \\\\"
+        yield " & ".join(_latex_cell(cell) for cell in row) + " \\\\"
 
 
-def _latex_cell(entry: TextCell) -> str:
+def _latex_cell(cell: TextCell) -> str:
     """Return the text of a cell; a mark such as † takes no space, so that the numbers of a column stay aligned."""
-    text = escape_latex(entry.text) if entry.rows else ""
-    if entry.text[-2:-1] == " " and entry.text[-1] in (COLLAPSED_MARK, DIVERGED_MARK, NOT_FINITE_MARK, UNRECORDED_MARK):
-        text = f"{escape_latex(entry.text[:-2])}\\rlap{{ {escape_latex(entry.text[-1])}}}"
-    return f"\\textbf{{{text}}}" if entry.bold else text
+    text = escape_latex(cell.text) if cell.rows else ""
+    if cell.text[-2:-1] == " " and cell.text[-1] in (COLLAPSED_MARK, DIVERGED_MARK, NOT_FINITE_MARK, UNRECORDED_MARK):
+        text = f"{escape_latex(cell.text[:-2])}\\rlap{{ {escape_latex(cell.text[-1])}}}"
+    return f"\\textbf{{{text}}}" if cell.bold else text
 
 
 _ESCAPES = {

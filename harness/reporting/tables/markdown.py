@@ -18,9 +18,9 @@ def render_markdown(table: Table) -> str:
     return "\n".join([title, "", *lines, "", *(f"{line}  " for line in footer_lines(table)), ""])
 
 
-def _markdown_cell(entry: TextCell) -> str:
-    text = _escape(entry.text) if entry.rows else ""
-    return f"**{text}**" if entry.bold else text
+def _markdown_cell(cell: TextCell) -> str:
+    text = _escape(cell.text) if cell.rows else ""
+    return f"**{text}**" if cell.bold else text
 
 
 def _escape(text: str) -> str:

@@ -45,15 +45,15 @@ def build_text_table(table: Table) -> TextTable:
     columns = [(column, side) for column in layout.number_columns() for side in column_sides(table, column)]
     body = []
     for row in visible_rows(table):
-        entries = [TextCell(text) for text in format_row_labels(table, row)]
+        cells = [TextCell(text) for text in format_row_labels(table, row)]
         for column, side in columns:
             number = table.numbers.get((cells_by_group(row).get(column.group, ""), column.metric))
             text = (
                 "" if number is None else format_our_number(number) if side == "ours" else format_paper_number(number)
             )
             bold = number is not None and (number.cell, number.metric, side) in best
-            entries.append(TextCell(text, bold))
-        body.append(entries)
+            cells.append(TextCell(text, bold))
+        body.append(cells)
     for place in reversed([list(layout.columns).index(name) for name in layout.merged]):
         _merge_equal_labels(body, place)
     headings = tuple(column_headings(table, column, side) for column, side in columns)
@@ -72,4 +72,4 @@ def _merge_equal_labels(body: list[list[TextCell]], column: int) -> None:
 
 
 def _texts(row: Sequence[TextCell], column: int) -> list[str]:
-    return [entry.text for entry in row[: column + 1]]
+    return [cell.text for cell in row[: column + 1]]
