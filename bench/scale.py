@@ -29,8 +29,8 @@ from harness.commands.run import _execute_missing
 from harness.config.expand import expand
 from harness.core.parallel_map import cores
 from harness.execution.context import RunContext
-from harness.planning.cost_model import Scale
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
 from harness.tracking.record import Record
@@ -114,7 +114,7 @@ def planned(runs: Runs, number: int) -> Plan:
     """Return a plan of `number` pretrainings of Table 5b, with as many seeds as necessary."""
 
     def pretrainings(seeds: int) -> Plan:
-        made = make_plan([expand("5b", "laptop", seeds)], runs, Scale(machine_named("cpu", "bench")))
+        made = make_plan([expand("5b", "laptop", seeds)], runs, MachineSpeeds(find_machine("cpu", "bench")))
         return replace(made, runs=tuple(run for run in made.runs if run.kind == "pretrain"))
 
     made = pretrainings(math.ceil(number / len(pretrainings(1).runs)))
@@ -141,7 +141,7 @@ def plain_tune_fill_s(places: int) -> float:
     """Return how long Ray and Tune alone take until they execute `places` empty trials at once."""
     from ray import tune  # noqa: PLC0415  # takes seconds to import
 
-    from harness.scheduling.ray_cluster import joined  # noqa: PLC0415  # takes seconds to import
+    from harness.scheduling.ray_cluster import connect_to_ray  # noqa: PLC0415  # takes seconds to import
 
     def trial(config: dict[str, str]) -> None:
         begun = Path(config["folder"])
@@ -151,7 +151,7 @@ def plain_tune_fill_s(places: int) -> float:
 
     with tempfile.TemporaryDirectory() as begun, tempfile.TemporaryDirectory() as storage:
         began_unix_s = time.time()
-        with joined(None), redirect_stdout(io.StringIO()):  # Tune prints a line for each trial
+        with connect_to_ray(None), redirect_stdout(io.StringIO()):  # Tune prints a line for each trial
             tune.Tuner(
                 trial,
                 param_space={"folder": begun},
@@ -174,7 +174,7 @@ def measure(runs: int, seconds: float, places: int) -> dict[str, float]:
 
     with (
         tempfile.TemporaryDirectory(prefix="bench-scale-") as folder,
-        mock.patch.object(sweep, "_trial", waiting(seconds)),
+        mock.patch.object(sweep, "_trainable", waiting(seconds)),
         mock.patch.object(ray_cluster, "cores", return_value=places),
     ):
         site = Site(

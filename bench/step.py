@@ -239,15 +239,15 @@ def busy_ms(step: Step, device: torch.device, steps: int = 10) -> float:
 def predicted(spec: Pretrain, device: torch.device) -> dict[str, float | None]:
     """Return the memory that an update needs, and the images/s that the device allows; None if unknown."""
     try:
-        from harness.planning.cost_model import costs  # noqa: PLC0415
-        from harness.planning.machines import machine_named, machine_reporting  # noqa: PLC0415  # imports PyYAML
+        from harness.planning.cost_model import read_network_costs  # noqa: PLC0415
+        from harness.planning.machines import find_machine, find_machine_name  # noqa: PLC0415  # imports PyYAML
     except ModuleNotFoundError as error:
         print(f"bench/step.py: predictions are left out: {error}", file=sys.stderr)
         return {"memory_gb": None, "roofline_images_per_s": None}
-    name = machine_reporting(device_name(device))
+    name = find_machine_name(device_name(device))
     return {
-        "memory_gb": None if device.type == "cpu" else spec.gpu_bytes(costs(), {}, 1) / 1e9,
-        "roofline_images_per_s": None if name is None else roofline(spec, machine_named(name, "bench/step.py")),
+        "memory_gb": None if device.type == "cpu" else spec.gpu_bytes(read_network_costs(), {}, 1) / 1e9,
+        "roofline_images_per_s": None if name is None else roofline(spec, find_machine(name, "bench/step.py")),
     }
 
 

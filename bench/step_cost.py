@@ -44,7 +44,7 @@ from torch.utils.flop_counter import flop_registry
 
 from harness.config.expand import expand
 from harness.models.resnet import parameter_count
-from harness.planning.machines import Machine, machine_named
+from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
@@ -60,7 +60,7 @@ CHUNK, BLOCKS, TENSORS = 65536, 320, (110, 64, 48, 36, 30)
 PRODUCTS = (torch.ops.aten.mm, torch.ops.aten.addmm, torch.ops.aten.bmm)
 
 
-GPUS = {name: machine_named(name, "bench/step_cost.py") for name in ("h200", "h100", "a100", "l40s", "a10", "l4")}
+GPUS = {name: find_machine(name, "bench/step_cost.py") for name in ("h200", "h100", "a100", "l40s", "a10", "l4")}
 # ASSUMED: memory accesses reach 0.9 and matrix products 0.8 of the speed on the data sheet.
 # The convolutions of a ResNet reach 0.6 of the speed of matrix products.
 # The shortest kernel takes 2 us, and launching a kernel takes 4 us.

@@ -24,8 +24,8 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
 from harness.execution.context import RunContext
-from harness.planning.cost_model import Scale
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.specs.base import Spec
 from harness.specs.linear import Linear
@@ -229,7 +229,7 @@ def planned(runs: Runs) -> Callable[..., Plan]:
     """Return a function that plans the missing runs of tables, given the current content of the runs folder."""
 
     def make(*expansions: Expansion) -> Plan:
-        return make_plan(expansions, runs, Scale(machine_named("cpu", "here")))
+        return make_plan(expansions, runs, MachineSpeeds(find_machine("cpu", "here")))
 
     return make
 

@@ -14,16 +14,16 @@ from harness.commands.planning import plan_runs, warn_of_changed_code
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.members import Expansion
 from harness.core.errors import ConfigError
-from harness.planning.budget import Completion, Purchase, buy, completions
+from harness.planning.budget import BudgetSelection, TableRuns, runs_by_table, select_within_budget
 from harness.planning.cost_model import Speed
-from harness.planning.disk_space import kept_bytes, peak_bytes
-from harness.planning.gpu_sharing import LAUNCHING_S
-from harness.planning.gpus import Gpus
-from harness.planning.plan import Plan, Planned, hours
-from harness.planning.progress import title
+from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.planning.gpu_sharing import MIN_UPDATE_S
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan, PlannedRun, total_device_hours
+from harness.planning.progress import run_title
 from harness.planning.site import Site, read_site
-from harness.planning.wall_time import ONE_AT_A_TIME, Cluster, wall_hours
-from harness.planning.workers import check_precision, fewest_gpus, recomputing, workers_of
+from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, wall_hours
+from harness.planning.workers import check_no_bfloat16, choose_worker_counts, fewest_gpus, runs_needing_recomputation
 from harness.specs.costs import Form
 
 
@@ -52,7 +52,7 @@ class PlanOptions:
             raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")
         return expansions
 
-    def cluster(self, plan: Plan, todo: Sequence[Planned], site: Site) -> Cluster | None:
+    def cluster(self, plan: Plan, todo: Sequence[PlannedRun], site: Site) -> GpuAllocation | None:
         """Return the cluster that the option `--gpus` describes; None if the option is missing.
 
         Each run gets the number of GPUs that the user has set. If the user has not set how many GPUs a run gets, each
@@ -62,8 +62,10 @@ class PlanOptions:
             return None
         machine = plan.scale.machine
         asked = self.gpus_per_run or site.workers
-        workers = workers_of(plan, todo, Gpus(self.gpus, machine.memory_gb), asked)
-        return Cluster(self.gpus, asked or 1, workers, recomputing(plan, workers, machine.memory_gb))
+        workers = choose_worker_counts(plan, todo, ClusterGpus(self.gpus, machine.memory_gb), asked)
+        return GpuAllocation(
+            self.gpus, asked or 1, workers, runs_needing_recomputation(plan, workers, machine.memory_gb)
+        )
 
 
 @dataclass(frozen=True)
@@ -75,10 +77,10 @@ class _Estimate:
 
     plan: Plan
     expansions: list[Expansion]
-    tables: tuple[Completion, ...]
-    purchase: Purchase | None
-    cluster: Cluster | None
-    todo: tuple[Planned, ...]
+    tables: tuple[TableRuns, ...]
+    purchase: BudgetSelection | None
+    cluster: GpuAllocation | None
+    todo: tuple[PlannedRun, ...]
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -121,13 +123,13 @@ def _estimate(options: PlanOptions) -> _Estimate:
     plan = plan_runs(expansions, options.profile, site, options.gpu)
     warn_of_changed_code(plan)
     names = [expansion.table for expansion in expansions]
-    purchase = None if options.budget_gpu_hours is None else buy(plan, names, options.budget_gpu_hours)
+    purchase = None if options.budget_gpu_hours is None else select_within_budget(plan, names, options.budget_gpu_hours)
     bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
     todo = tuple(run for run in plan.missing if run.key in bought)
     if not plan.scale.machine.bfloat16:
-        check_precision(todo)
+        check_no_bfloat16(todo)
     cluster = options.cluster(plan, todo, site)
-    return _Estimate(plan, expansions, completions(plan, names), purchase, cluster, todo)
+    return _Estimate(plan, expansions, runs_by_table(plan, names), purchase, cluster, todo)
 
 
 def _print_estimate(estimate: _Estimate, every_run: bool) -> None:
@@ -167,7 +169,7 @@ def _print_runs(plan: Plan) -> None:
         if machine.memory_gb:
             gpus, gigabytes = fewest_gpus(plan, run, machine.memory_gb)
             numbers.append(f"{gpus} x {gigabytes:.0f} GB")
-        table.add_row(title(run), run.key, run.status, *numbers)
+        table.add_row(run_title(run), run.key, run.status, *numbers)
     print_table(table)
 
 
@@ -178,9 +180,9 @@ def _print_tables(estimate: _Estimate) -> None:
     for expansion, completion in zip(estimate.expansions, estimate.tables, strict=True):
         counts = (len(expansion.cells), len(completion.runs), _count_finished(completion.runs), len(completion.missing))
         costs = (
-            _format_hours(hours(completion.missing)),
-            _format_hours(hours(completion.beyond)),
-            f"{kept_bytes(completion.missing) / 1e9:.2f}",
+            _format_hours(total_device_hours(completion.missing)),
+            _format_hours(total_device_hours(completion.beyond)),
+            f"{kept_disk_bytes(completion.missing) / 1e9:.2f}",
         )
         table.add_row(completion.table, *map(str, counts), *costs)
     print_table(table)
@@ -196,7 +198,7 @@ def _print_dataset_sizes(plan: Plan) -> None:
         print_table(table)
 
 
-def _print_gpus_per_run(estimate: _Estimate, cluster: Cluster) -> None:
+def _print_gpus_per_run(estimate: _Estimate, cluster: GpuAllocation) -> None:
     """Print how many GPUs the runs of each kind get, and why; print nothing if the plan is for a CPU."""
     memory_gb = estimate.plan.scale.machine.memory_gb
     if memory_gb is None:
@@ -212,7 +214,7 @@ def _print_gpus_per_run(estimate: _Estimate, cluster: Cluster) -> None:
     print_table(table)
 
 
-def _count_finished(runs: Sequence[Planned]) -> int:
+def _count_finished(runs: Sequence[PlannedRun]) -> int:
     return sum(run.finished for run in runs)
 
 
@@ -240,40 +242,42 @@ def _speed_lines(plan: Plan) -> list[str]:
     if saved := [run.cost.saved_hours for run in plan.missing if run.cost.saved_hours]:
         lines.append(
             f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours "
-            f"in {pluralize(len(saved), 'small run')}, assuming that an update takes at least {1000 * LAUNCHING_S:g} ms"
+            f"in {pluralize(len(saved), 'small run')}, assuming that an update takes at least {1000 * MIN_UPDATE_S:g} ms"
         )
     return lines
 
 
-def _print_budget(purchase: Purchase, device: str) -> None:
+def _print_budget(purchase: BudgetSelection, device: str) -> None:
     affordable = len(purchase.bought)
     ending = ", cheapest first:" if affordable else ""
     print_line(f"{purchase.budget:g} {device} hours complete {pluralize(affordable, 'table')}{ending}")
     if affordable:
         table = text_table(["table"], ["to run", f"{device} hours", "total so far"])
-        so_far: list[Planned] = []
+        so_far: list[PlannedRun] = []
         for completion in purchase.bought:
             so_far += completion.beyond
             table.add_row(
                 completion.table,
                 str(len(completion.beyond)),
-                _format_hours(hours(completion.beyond)),
-                _format_hours(hours(so_far)),
+                _format_hours(total_device_hours(completion.beyond)),
+                _format_hours(total_device_hours(so_far)),
             )
         print_table(table)
-    print_line(f"{_format_hours(hours(purchase.runs))} {device} hours used, {_format_hours(purchase.over)} left")
+    print_line(
+        f"{_format_hours(total_device_hours(purchase.runs))} {device} hours used, {_format_hours(purchase.over)} left"
+    )
     if purchase.left:
         print_line("tables beyond the budget, with the additional hours that each needs:")
         table = text_table(["table"], ["to run", f"{device} hours", "hours short"])
         for completion in purchase.left:
-            more = hours(completion.beyond)
+            more = total_device_hours(completion.beyond)
             table.add_row(
                 completion.table, str(len(completion.beyond)), _format_hours(more), _format_hours(more - purchase.over)
             )
         print_table(table)
 
 
-def _wall_line(estimate: _Estimate, cluster: Cluster) -> str:
+def _wall_line(estimate: _Estimate, cluster: GpuAllocation) -> str:
     todo, wall = estimate.todo, wall_hours(estimate.todo, cluster)
     each = sorted({cluster.devices_of(run) for run in todo}) or [cluster.gpus_per_run]
     a_run = f"{each[0]} to {each[-1]}" if len(each) > 1 else str(each[0])
@@ -288,12 +292,12 @@ def _disk_line(estimate: _Estimate) -> str:
     """Describe the disk space of the runs in `todo`; without `--gpus`, assume that one run is executed at a time."""
     cluster = estimate.cluster
     where = f"on {cluster.gpus} x {estimate.plan.scale.machine.device}" if cluster else "with one run at a time"
-    kept, peak = kept_bytes(estimate.todo) / 1e9, peak_bytes(estimate.todo, cluster or ONE_AT_A_TIME) / 1e9
+    kept, peak = kept_disk_bytes(estimate.todo) / 1e9, peak_disk_bytes(estimate.todo, cluster or SINGLE_DEVICE) / 1e9
     return f"disk for {pluralize(len(estimate.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
 
 
-def _utilisation(todo: Sequence[Planned], wall: float, cluster: Cluster) -> float:
-    return hours(todo) / (wall * cluster.gpus) if wall else 0.0
+def _utilisation(todo: Sequence[PlannedRun], wall: float, cluster: GpuAllocation) -> float:
+    return total_device_hours(todo) / (wall * cluster.gpus) if wall else 0.0
 
 
 def _declared_line(expansions: Sequence[Expansion]) -> str:
@@ -307,7 +311,7 @@ def _totals_line(plan: Plan) -> str:
     return (
         f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
         f"({plan.shared} saved by sharing); "
-        f"{_count_finished(plan.runs)} finished, {len(plan.missing)} to run: {_format_hours(hours(plan.missing))} "
+        f"{_count_finished(plan.runs)} finished, {len(plan.missing)} to run: {_format_hours(total_device_hours(plan.missing))} "
         f"{plan.scale.machine.device} hours{_speed_basis(plan)}"
     )
 
@@ -353,10 +357,10 @@ def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
         "shared": plan.shared,
         "done": _count_finished(plan.runs),
         "to_run": len(plan.missing),
-        "gpu_hours": hours(plan.missing),
+        "gpu_hours": total_device_hours(plan.missing),
         "disk": {
-            "kept_bytes": kept_bytes(estimate.todo),
-            "peak_bytes": peak_bytes(estimate.todo, estimate.cluster or ONE_AT_A_TIME),
+            "kept_bytes": kept_disk_bytes(estimate.todo),
+            "peak_bytes": peak_disk_bytes(estimate.todo, estimate.cluster or SINGLE_DEVICE),
         },
         "tables": [_table_json(*table) for table in zip(estimate.expansions, estimate.tables, strict=True)],
         "budget": None if estimate.purchase is None else _budget_json(estimate.purchase),
@@ -366,7 +370,7 @@ def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
     }
 
 
-def _table_json(expansion: Expansion, completion: Completion) -> dict[str, Any]:
+def _table_json(expansion: Expansion, completion: TableRuns) -> dict[str, Any]:
     return {
         "table": completion.table,
         "cells": len(expansion.cells),
@@ -374,35 +378,39 @@ def _table_json(expansion: Expansion, completion: Completion) -> dict[str, Any]:
         "runs": len(completion.runs),
         "done": _count_finished(completion.runs),
         "to_run": len(completion.missing),
-        "gpu_hours": hours(completion.missing),
-        "kept_bytes": kept_bytes(completion.missing),
+        "gpu_hours": total_device_hours(completion.missing),
+        "kept_bytes": kept_disk_bytes(completion.missing),
         "beyond_to_run": len(completion.beyond),
-        "beyond_gpu_hours": hours(completion.beyond),
-        "beyond_kept_bytes": kept_bytes(completion.beyond),
+        "beyond_gpu_hours": total_device_hours(completion.beyond),
+        "beyond_kept_bytes": kept_disk_bytes(completion.beyond),
     }
 
 
-def _budget_json(purchase: Purchase) -> dict[str, Any]:
+def _budget_json(purchase: BudgetSelection) -> dict[str, Any]:
     return {
         "gpu_hours": purchase.budget,
-        "spent_gpu_hours": hours(purchase.runs),
+        "spent_gpu_hours": total_device_hours(purchase.runs),
         "bought": [
-            {"table": completion.table, "to_run": len(completion.beyond), "gpu_hours": hours(completion.beyond)}
+            {
+                "table": completion.table,
+                "to_run": len(completion.beyond),
+                "gpu_hours": total_device_hours(completion.beyond),
+            }
             for completion in purchase.bought
         ],
         "left_out": [
             {
                 "table": completion.table,
                 "to_run": len(completion.beyond),
-                "gpu_hours": hours(completion.beyond),
-                "short_gpu_hours": hours(completion.beyond) - purchase.over,
+                "gpu_hours": total_device_hours(completion.beyond),
+                "short_gpu_hours": total_device_hours(completion.beyond) - purchase.over,
             }
             for completion in purchase.left
         ],
     }
 
 
-def _cluster_json(todo: Sequence[Planned], cluster: Cluster) -> dict[str, Any]:
+def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[str, Any]:
     wall = wall_hours(todo, cluster)
     return {
         "gpus": cluster.gpus,
@@ -413,7 +421,7 @@ def _cluster_json(todo: Sequence[Planned], cluster: Cluster) -> dict[str, Any]:
     }
 
 
-def _run_json(run: Planned, plan: Plan) -> dict[str, Any]:
+def _run_json(run: PlannedRun, plan: Plan) -> dict[str, Any]:
     memory_gb = plan.scale.machine.memory_gb
     gpus, gigabytes = fewest_gpus(plan, run, memory_gb) if memory_gb else (None, None)
     return {

@@ -11,13 +11,13 @@ from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.config.profile import read_profile
 from harness.config.sweeps import sweep_folder, sweep_names
-from harness.planning.cost_model import Scale
-from harness.planning.gpu_sharing import with_sharing
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.gpu_sharing import with_gpu_sharing
+from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
-from harness.planning.progress import title
+from harness.planning.progress import run_title
 from harness.planning.site import Site
-from harness.planning.throughput import speeds
+from harness.planning.throughput import measured_speeds
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import Runs
 
@@ -31,17 +31,19 @@ def plan_runs(
     tables' own runs are read.
     """
     file, document = read_profile(profile)
-    machine = machine_named(gpu, "--gpu") if gpu else machine_named(file.machine, document.where("machine"))
-    plan = make_plan(expansions, site.runs, Scale(machine, speeds(site.runs, machine) if measured else {}))
+    machine = find_machine(gpu, "--gpu") if gpu else find_machine(file.machine, document.where("machine"))
+    plan = make_plan(
+        expansions, site.runs, MachineSpeeds(machine, measured_speeds(site.runs, machine) if measured else {})
+    )
     for run in plan.runs:
         if run.status == "unreadable":
             _warn_of_unreadable_record(run.key, site)
-    return with_sharing(plan, site.gpu_share)
+    return with_gpu_sharing(plan, site.gpu_share)
 
 
 def warn_of_changed_code(plan: Plan) -> None:
     """Warn the user about finished runs that were computed by code that has changed since then."""
-    changed = [title(run) for run in plan.runs if run.other_code]
+    changed = [run_title(run) for run in plan.runs if run.other_code]
     if changed:
         named = f"{', '.join(changed[:3])}{f' and {len(changed) - 3} more' if len(changed) > 3 else ''}"
         remedy = "`harness run ... --redo-changed` repeats these runs"

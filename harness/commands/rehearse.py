@@ -20,14 +20,14 @@ from harness.config.members import Expansion
 from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
 from harness.execution.run_observer import KILLED
-from harness.planning.gpus import Gpus
-from harness.planning.machines import machine_reporting
-from harness.planning.plan import Plan, Planned
-from harness.planning.progress import title
-from harness.planning.site import Site, check_built, check_writable, read_site
+from harness.planning.gpus import ClusterGpus
+from harness.planning.machines import find_machine_name
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.progress import run_title
+from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
-from harness.scheduling.demand import Rehearsed
+from harness.scheduling.demand import RehearsedRuns
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import FEATURES, Runs
 
@@ -45,8 +45,8 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
     Runs that differ only in numbers such as the learning rate are tested by a single short run.
     """
     real = read_site()
-    check_writable(real)
-    check_built(report_folder(f"{profile}-rehearsal"))
+    check_site_writable(real)
+    check_tables_writable(report_folder(f"{profile}-rehearsal"))
     selection = parse_table_names(names)
     whole = filter_cells(expand_tables(selection, profile, seeds=None), cell)
     once = filter_cells(expand_tables(selection, profile, seeds=1), cell)
@@ -59,7 +59,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
         print_line(
             f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}"
         )
-        runs = Rehearsed(plan_runs(whole, profile, real), stand_ins(short, once))
+        runs = RehearsedRuns(plan_runs(whole, profile, real), stand_ins(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site)
         tables = build_tables(
             read_layouts(selection, short), short, profile, sync_and_read_results(plan, site), PreparedDatasets()
@@ -78,7 +78,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
             names=names,
             profile=profile,
             cell=cell,
-            gpu=machine_reporting(devices[0]) if devices else None,
+            gpu=find_machine_name(devices[0]) if devices else None,
             gpus=gpus.number or None,
         )
     )
@@ -115,26 +115,26 @@ def _reset_and_plan(short: Sequence[Expansion], profile: str, site: Site, real: 
     return plan_runs(short, profile, site, measured=False)
 
 
-def _execute_short_runs(plan: Plan, runs: Rehearsed, site: Site) -> tuple[list[str], Gpus]:
+def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site) -> tuple[list[str], ClusterGpus]:
     """Execute the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
     ready = ensure_datasets(plan, (), site)
     lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}
-    problems = [f"{title(run)}: {run.dataset} is not prepared" for run in plan.runs if run.key in lacking]
+    problems = [f"{run_title(run)}: {run.dataset} is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:
-        return problems, Gpus(0)
-    from harness.scheduling.driver import sweep  # noqa: PLC0415  # imports Ray
+        return problems, ClusterGpus(0)
+    from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
 
-    outcome = sweep(ready, site, print_line, runs)
+    outcome = execute_plan(ready, site, print_line, runs)
     for run in outcome.failed:
         record = site.runs.read(run.key)
         reason = outcome.reasons.get(run.key) or (record.error if record else None) or "unknown error"
-        problems.append(f"{title(run)}: {reason}")
-    problems += [f"{title(run)}: not tried, because a run that it depends on failed" for run in outcome.skipped]
+        problems.append(f"{run_title(run)}: {reason}")
+    problems += [f"{run_title(run)}: not tried, because a run that it depends on failed" for run in outcome.skipped]
     for run in ready.missing:
         record = site.runs.read(run.key)
         if record is not None:
-            problems += [f"{title(run)}: {note}" for note in record.notes]
-            problems += [f"{title(run)}: {record.error}"] if record.state == "diverged" else []
+            problems += [f"{run_title(run)}: {note}" for note in record.notes]
+            problems += [f"{run_title(run)}: {record.error}"] if record.state == "diverged" else []
     return problems, outcome.gpus
 
 
@@ -143,11 +143,11 @@ def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | Non
     held = f"GPU GB (of {memory_gb:.0f})" if memory_gb else "GPU GB"
     table = text_table(["run", "state"], ["devices", held, "s/update", "images/s", "waiting"])
     for run in plan.runs:
-        table.add_row(title(run), *_speed_row(run, records.get(run.key)))
+        table.add_row(run_title(run), *_speed_row(run, records.get(run.key)))
     print_table(table)
 
 
-def _speed_row(run: Planned, record: Record | None) -> list[str]:
+def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     if record is None:
         return ["not tried", *["-"] * 5]
     cost, seconds = record.cost, record.cost.get("update_s")

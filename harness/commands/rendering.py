@@ -17,8 +17,8 @@ from harness.config.members import Expansion
 from harness.config.sweeps import declaration, read_sweep, sweep_folder, sweep_names
 from harness.core.atomic_write import write_whole
 from harness.planning.plan import Plan
-from harness.planning.progress import lines as board_lines
-from harness.planning.site import Site, check_built
+from harness.planning.progress import read_snapshots as board_lines
+from harness.planning.site import Site, check_tables_writable
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.evidence import collect_evidence
@@ -83,9 +83,9 @@ def check_report_folders(selection: TableSelection, folder: Path) -> None:
     """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
     sweeps = set(selection.tables).intersection(sweep_names())
     for name in sweeps:
-        check_built(sweep_folder(name) / folder.name)
+        check_tables_writable(sweep_folder(name) / folder.name)
     if selection.figures or sweeps != set(selection.tables):
-        check_built(folder)
+        check_tables_writable(folder)
 
 
 def read_layouts(selection: TableSelection, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:

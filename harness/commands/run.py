@@ -14,17 +14,17 @@ from harness.commands.planning import plan_runs
 from harness.commands.rendering import check_report_folders, read_layouts, render_report_from_home, report_folder
 from harness.commands.results import open_store
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
-from harness.planning.plan import Plan, Planned
-from harness.planning.plan import status as standing
-from harness.planning.progress import title
-from harness.planning.site import Site, check_writable, read_site
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.plan import read_status as standing
+from harness.planning.progress import run_title
+from harness.planning.site import Site, check_site_writable, read_site
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.tracking.background_sync import Syncer
 from harness.tracking.record import Record, RecordError
 from harness.tracking.retire import retire
 
 if TYPE_CHECKING:
-    from harness.scheduling.driver import Outcome
+    from harness.scheduling.driver import DriverOutcome
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -45,7 +45,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     """
     started = time.monotonic()
     site = read_site()
-    check_writable(site)
+    check_site_writable(site)
     selection = parse_table_names(names)
     check_report_folders(selection, report_folder(profile))
     expansions = expand_tables(selection, profile, seeds)
@@ -56,7 +56,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
         for run in changed:
             # `retire` marks the run and its evaluations as invalid, so that the next plan contains them again
             retire(site.runs, run.key, "its code has changed since then")
-        print_line(f"to be repeated: {', '.join(title(run) for run in changed)}")
+        print_line(f"to be repeated: {', '.join(run_title(run) for run in changed)}")
         plan = plan_runs(chosen, profile, site)
     full_plan = plan_runs(expansions, profile, site, measured=False) if cell else plan
     ready = ensure_datasets(plan, table10_datasets(layouts, profile).values(), site)
@@ -83,15 +83,15 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     return 1 if failed or has_failed_run or lacks_data else 0
 
 
-def _execute_missing(plan: Plan, site: Site) -> Outcome:
-    from harness.scheduling.driver import sweep  # noqa: PLC0415  # imports Ray
+def _execute_missing(plan: Plan, site: Site) -> DriverOutcome:
+    from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
 
     shared = f", {plan.shared} shared" if plan.shared else ""
     done = len(plan.runs) - len(plan.missing)
     print_line(f"{len(plan.missing)} runs to do, {done} done{shared}; results in {site.home}")
     begun: set[str] = set()
     with Syncer(site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), print_warning):
-        return sweep(plan, site, print_line, begun=begun)
+        return execute_plan(plan, site, print_line, begun=begun)
 
 
 def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
@@ -111,7 +111,7 @@ def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
     return records
 
 
-def _has_failed(run: Planned, site: Site) -> bool:
+def _has_failed(run: PlannedRun, site: Site) -> bool:
     """Return whether a run has failed or its record cannot be read."""
     try:
         return standing(site.runs, run.key, run.spec) in ("failed", "unreadable")
@@ -119,20 +119,20 @@ def _has_failed(run: Planned, site: Site) -> bool:
         return True
 
 
-def _print_problems(plan: Plan, site: Site, outcome: Outcome, records: Mapping[str, Record]) -> None:
+def _print_problems(plan: Plan, site: Site, outcome: DriverOutcome, records: Mapping[str, Record]) -> None:
     """Print which runs failed or were skipped, and the notes that runs have recorded for the user."""
     for failure in outcome.failed:
         record = records.get(failure.key)
         reason = outcome.reasons.get(failure.key) or (record.error if record and record.state == "failed" else None)
-        print_warning(f"{title(failure)} failed: {reason or 'unknown error'} ({site.runs.folder(failure.key)})")
+        print_warning(f"{run_title(failure)} failed: {reason or 'unknown error'} ({site.runs.folder(failure.key)})")
     for run in plan.missing:
         for note in records[run.key].notes if run.key in records else ():
-            print_warning(f"{title(run)}: {note}")
+            print_warning(f"{run_title(run)}: {note}")
     for skipped in outcome.skipped:
-        print_warning(f"{title(skipped)} was not run, because a run that it depends on failed")
+        print_warning(f"{run_title(skipped)} was not run, because a run that it depends on failed")
 
 
-def _print_times(records: Iterable[Record], outcome: Outcome, ours_s: dict[str, float]) -> None:
+def _print_times(records: Iterable[Record], outcome: DriverOutcome, ours_s: dict[str, float]) -> None:
     """Print where the time went; the seconds of runs that were executed at the same time are added up."""
     spent = {"pretraining": 0.0, "evaluation": 0.0}
     first_s = 0.0

@@ -39,7 +39,12 @@ from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
-from harness.scheduling.search_algorithms import AT_ONCE, Tried, measured, next_combinations
+from harness.scheduling.search_algorithms import (
+    OPTUNA_PROPOSALS_PER_ROUND,
+    ScoredCombination,
+    next_combinations,
+    read_accuracies,
+)
 from harness.specs.base import subject_of
 from harness.specs.datasets import DATASETS
 
@@ -195,7 +200,7 @@ def _add_trials(name: str, profile: str) -> bool:
     declared, document = read_sweep(declaration(name))
     tried, runs = list(combinations(declared, document)), read_site().runs
     keys = [member.subject_key for member in expand(name, profile).members if member.cell != UNTRAINED]
-    scores = [measured(runs, key, _search_settings(declared)) for key in keys]
+    scores = [read_accuracies(runs, key, _search_settings(declared)) for key in keys]
     scored = list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
     if new := _next_trials(declared, document, scored, profile):
         longer = replace(declared, paired=_values_by_setting([*tried, *new]))
@@ -204,7 +209,7 @@ def _add_trials(name: str, profile: str) -> bool:
 
 
 def _next_trials(
-    declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str
+    declared: SweepFile, document: SweepDocument, tried: Sequence[ScoredCombination], profile: str
 ) -> list[dict[str, Any]]:
     """Return the combinations that a search tries next; none if it has made all its trials, or spent its budget."""
     search = _search_settings(declared)
@@ -216,7 +221,9 @@ def _next_trials(
     return next_combinations(search, tried, count)
 
 
-def _affordable_trials(declared: SweepFile, document: SweepDocument, tried: Sequence[Tried], profile: str) -> int:
+def _affordable_trials(
+    declared: SweepFile, document: SweepDocument, tried: Sequence[ScoredCombination], profile: str
+) -> int:
     """Return how many further combinations the budget of a search pays for.
 
     Every new combination is expected to be trained to its end. If some are stopped early, the rest of their cost pays
@@ -226,7 +233,7 @@ def _affordable_trials(declared: SweepFile, document: SweepDocument, tried: Sequ
     """
     search = _search_settings(declared)
     assert search.budget_gpu_hours, "the caller has a search with a budget"
-    some = next_combinations(search, tried, AT_ONCE)
+    some = next_combinations(search, tried, OPTUNA_PROPOSALS_PER_ROUND)
     if not some:
         return 0
     draft = replace(declared, paired=_values_by_setting(some))

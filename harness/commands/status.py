@@ -10,7 +10,7 @@ from harness.commands.output import print_json, print_line
 from harness.commands.planning import plan_runs, warn_of_changed_code
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.core.units import format_duration
-from harness.planning.progress import lines, summary, title
+from harness.planning.progress import describe_run_counts, read_snapshots, run_title
 from harness.planning.site import read_site
 
 
@@ -26,13 +26,13 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
     expansions = filter_cells(expand_tables(parse_table_names(names), profile, seeds), cell)
     plan = plan_runs(expansions, profile, site)
     warn_of_changed_code(plan)
-    board = lines(plan, site.runs)
+    board = read_snapshots(plan, site.runs)
     if json:
         return print_json(
             [
                 {
                     "key": line.run.key,
-                    "run": title(line.run),
+                    "run": run_title(line.run),
                     "state": line.status,
                     "share": line.share,
                     "eta_s": line.eta_s,
@@ -42,6 +42,6 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
         )
     for line in board:
         eta = f", ETA {format_duration(line.eta_s)}" if line.status == "running" else ""
-        print_line(f"{line.status:12} {line.share:4.0%}  {title(line.run)}{eta}")
-    print_line(summary(board))
+        print_line(f"{line.status:12} {line.share:4.0%}  {run_title(line.run)}{eta}")
+    print_line(describe_run_counts(board))
     return 0

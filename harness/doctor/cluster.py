@@ -14,11 +14,11 @@ from harness.core.errors import ConfigError
 from harness.core.parallel_map import cores
 from harness.doctor.machine import NodeCheckSettings
 from harness.doctor.packages import SETUP_REMEDY
-from harness.planning.gpus import gpus_of, gpus_seen, reported_resources
+from harness.planning.gpus import extra_gpu_resources, list_local_gpus, summarize_gpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.scheduling.capacity import check_fits
-from harness.scheduling.demand import demands
+from harness.scheduling.capacity import check_demands_fit
+from harness.scheduling.demand import resource_demands
 
 PROBE_COMMAND = [sys.executable, "-m", "harness.doctor.node_probe"]
 PROBE_TIMEOUT_S = 180.0  # a time limit in seconds, longer than all time limits in node_probe.py together
@@ -58,8 +58,8 @@ def check_local_ray() -> ClusterReport:
         version = importlib.metadata.version("ray")
     except importlib.metadata.PackageNotFoundError:
         return ClusterReport(resources=[], results=[fail("ray", "Ray is not installed", SETUP_REMEDY)])
-    gpus = gpus_seen()
-    resources = {"CPU": float(cores()), "GPU": float(len(gpus))} | reported_resources(gpus)
+    gpus = list_local_gpus()
+    resources = {"CPU": float(cores()), "GPU": float(len(gpus))} | extra_gpu_resources(gpus)
     summary = f"Ray {version}; a sweep starts a local Ray with {resources['CPU']:g} CPU and {resources['GPU']:g} GPU"
     return ClusterReport(resources=[resources], results=[ok("ray", summary)])
 
@@ -71,8 +71,8 @@ def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckRes
     if not resources:
         return fail("room", "the resources of the nodes are unknown", "fix the problem reported for ray")
     try:
-        demanded = set(demands(plan, site, gpus_of(resources)).values())
-        check_fits(resources, demanded)
+        demanded = set(resource_demands(plan, site, summarize_gpus(resources)).values())
+        check_demands_fit(resources, demanded)
     except ConfigError as error:
         return failed("room", error, "check HARNESS_WORKERS and HARNESS_THREADS")
     machine = plan.scale.machine

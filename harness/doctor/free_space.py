@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.core.check_result import CheckResult, fail, ok, warn
 from harness.doctor.storage import existing_parent
-from harness.planning.disk_space import peak_bytes
+from harness.planning.disk_space import peak_disk_bytes
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 
@@ -33,7 +33,7 @@ def _check_space_for_runs(plan: Plan, folder: Path) -> CheckResult:
     The estimate is for one run at a time; `harness plan --gpus` estimates the disk space for a given cluster.
     """
     free, files = _free_bytes_and_files(folder)
-    needed = peak_bytes(plan.missing)
+    needed = peak_disk_bytes(plan.missing)
     largest = max((run.cost.disk_bytes for run in plan.missing), default=0)
     count = len(plan.missing)
     summary = f"HARNESS_HOME has {_gb(free)} free; {count} runs need {_gb(needed)}, the largest {_gb(largest)}"

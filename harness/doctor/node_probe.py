@@ -26,11 +26,11 @@ from harness.doctor.cluster import ClusterReport
 from harness.doctor.machine import NodeCheckSettings, check_node
 from harness.doctor.runner import run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY, FolderProbe, open_folder_probe, reply_path, unwritable_result
-from harness.scheduling.nodes import resources
+from harness.scheduling.nodes import node_resources
 
 # harness.scheduling.ray_cluster sets environment variables that Ray reads when it is imported
-from harness.scheduling.ray_cluster import joined
-from harness.scheduling.versions import versions
+from harness.scheduling.ray_cluster import connect_to_ray
+from harness.scheduling.versions import package_versions
 
 # isort: split
 import ray
@@ -54,10 +54,10 @@ def main() -> None:
     findings: list[CheckResult] = []
     signal.alarm(CONNECT_TIMEOUT_S)  # after this time, the system kills this process if Ray does not answer
     try:
-        with joined(address):
+        with connect_to_ray(address):
             signal.alarm(0)
             nodes = ray.nodes()
-            resources_by_node = resources(GPU_TIMEOUT_S)
+            resources_by_node = node_resources(GPU_TIMEOUT_S)
             findings.append(_check_cluster_size(address, nodes))
             findings += _group_by_check(
                 _check_nodes(_node_ids_by_name([node for node in nodes if node["Alive"]]), settings, folders)
@@ -132,7 +132,7 @@ def _run_on_nodes(
     """
     # With max_calls=1, the worker process ends after the task, and so frees its GPU memory.
     task = ray.remote(num_cpus=0, max_retries=0, max_calls=1)(check_node)
-    node_of, ours = {}, versions()
+    node_of, ours = {}, package_versions()
     for node, number in nodes.items():
         there = NodeAffinitySchedulingStrategy(number, soft=False)
         node_of[task.options(scheduling_strategy=there).remote(settings, probes, ours, node, number)] = node

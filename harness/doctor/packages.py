@@ -20,11 +20,11 @@ MAX_NAMED_PACKAGES = 8  # the number of packages that are listed by name; all ot
 
 def check_node_versions(expected: dict[str, str]) -> CheckResult:
     """Compare the package versions of this process with those of the process that starts the sweep."""
-    from harness.scheduling.versions import SAME_VERSIONS, differences, versions  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.versions import VERSIONS_REMEDY, describe_version_mismatch, package_versions  # noqa: PLC0415  # imports Ray
 
-    own = versions()
-    if differing := differences(own, expected):
-        return fail("versions", differing, SAME_VERSIONS)
+    own = package_versions()
+    if differing := describe_version_mismatch(own, expected):
+        return fail("versions", differing, VERSIONS_REMEDY)
     return ok("versions", ", ".join(f"{name} {version}" for name, version in own.items()))
 
 

@@ -15,8 +15,8 @@ from harness.core.check_result import CheckResult, ok, warn
 from harness.core.parallel_map import cores, parallel_map
 from harness.data.augmentation.random_params import Integers, ViewParams, crop_flip_view, draw_view_params
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.planning.cost_model import costs
-from harness.planning.machines import assumed_speeds
+from harness.planning.cost_model import read_network_costs
+from harness.planning.machines import assumed_tflops_by_device
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 
@@ -51,7 +51,7 @@ def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     names = {run.dataset for run, _ in unfinished}
     prepared = [open_dataset(name, site.data) for name in names if (site.data / name / "manifest.json").exists()]
     files = {dataset.manifest.dataset: dataset for dataset in prepared if dataset.manifest.encoding == "jpeg"}
-    speeds, planned = assumed_speeds(), plan.scale.machine.assumed_tflops
+    speeds, planned = assumed_tflops_by_device(), plan.scale.machine.assumed_tflops
     requirements = [
         RequiredThroughput(
             dataset=run.dataset,
@@ -109,7 +109,7 @@ def compare_throughput(required: RequiredThroughput, gpus: int, measured: Measur
 
 def _decoding_remedy(required: RequiredThroughput, gpus: int, measured: MeasuredThroughput) -> str:
     """Return advice for GPUs that would wait for images: more CPU cores, or a dataset with smaller images."""
-    needed, known = measured.cores * required.images_s / measured.decoded_images_s, costs().photographs
+    needed, known = measured.cores * required.images_s / measured.decoded_images_s, read_network_costs().photographs
     remedy = f"request {math.ceil(needed)} cores per GPU"
     if required.dataset not in known:
         return remedy

@@ -25,7 +25,7 @@ class Speed:
 
 
 @dataclass(frozen=True)
-class Scale:
+class MachineSpeeds:
     """The machine for which a plan is computed, and its measured speed for each kind of run, encoder and image size."""
 
     machine: Machine
@@ -36,7 +36,7 @@ class Scale:
 
 
 @dataclass(frozen=True)
-class Cost:
+class RunCost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
     `Work` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
@@ -57,12 +57,12 @@ class Cost:
 
 
 @cache
-def costs() -> Costs:
+def read_network_costs() -> Costs:
     """Read experiments/costs.yaml; a test compares the numbers in this file with the real networks."""
     return read_as(Costs, read_yaml(project_root() / "experiments" / "costs.yaml"))
 
 
-def _count(form: Form) -> None:
+def _count_encoder_cost(form: Form) -> None:
     """Add an encoder at an image size to `costs()`, after counting the operations of the network with torch.
 
     experiments/costs.yaml lacks most imported encoders, and image sizes that only the user's own sweeps have.
@@ -73,11 +73,11 @@ def _count(form: Form) -> None:
     from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes  # noqa: PLC0415  # imports torch
 
     encoder, _, width = form.encoder.rpartition("_x")
-    shape, known = (3, form.image_size, form.image_size), costs().encoders.get(form.encoder)
+    shape, known = (3, form.image_size, form.image_size), read_network_costs().encoders.get(form.encoder)
     with torch.device("meta"):
         network = build_imported_encoder(encoder, int(width))
     kept = kept_bytes(network, shape)
-    costs().encoders[form.encoder] = EncoderCost(
+    read_network_costs().encoders[form.encoder] = EncoderCost(
         parameters=sum(parameter.numel() for parameter in network.parameters()),
         features=network.features,
         recomputed=known.recomputed if known else recomputed_bytes(network, shape) / kept,
@@ -86,16 +86,16 @@ def _count(form: Form) -> None:
     )
 
 
-def cost(spec: Run, others: Mapping[str, Spec], scale: Scale) -> Cost:
+def estimate_cost(spec: Run, others: Mapping[str, Spec], scale: MachineSpeeds) -> RunCost:
     """Return the cost of a run.
 
     For an evaluation, `others` must contain the spec of the evaluated encoder. If the run trains the best of several
     candidates again, `others` must also contain the specs of all candidates.
     """
     try:
-        done = spec.work(costs(), others)
+        done = spec.work(read_network_costs(), others)
     except UncountedError as missing:
-        _count(missing.form)
-        done = spec.work(costs(), others)
+        _count_encoder_cost(missing.form)
+        done = spec.work(read_network_costs(), others)
     per_hour = scale.speed(done.form).tflops * 1e12 * 3600
-    return Cost(done.form, done.flops, done.flops / per_hour, done.temporary_bytes, done.kept_bytes)
+    return RunCost(done.form, done.flops, done.flops / per_hour, done.temporary_bytes, done.kept_bytes)

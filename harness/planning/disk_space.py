@@ -6,34 +6,34 @@ import math
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
-from harness.planning.plan import Planned
-from harness.planning.wall_time import ONE_AT_A_TIME, Cluster, timetable
+from harness.planning.plan import PlannedRun
+from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, simulate_schedule
 from harness.specs.base import subject_of
 
 
-def kept_bytes(runs: Iterable[Planned]) -> int:
+def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:
     """Return the disk space of all files that remain after a sweep, such as encoders."""
-    return sum(run.cost.kept_bytes for run in runs if _needed_with(run) is None)
+    return sum(run.cost.kept_bytes for run in runs if _deleted_after(run) is None)
 
 
-def peak_bytes(todo: Sequence[Planned], cluster: Cluster = ONE_AT_A_TIME) -> int:
+def peak_disk_bytes(todo: Sequence[PlannedRun], cluster: GpuAllocation = SINGLE_DEVICE) -> int:
     """Return the largest disk space that the runs in `todo` need at the same time while a cluster executes them.
 
     The checkpoints of a run exist while it is executed. Networks of candidates exist until the best one has been
     chosen, and image features until all runs with the same encoder have ended.
     """
-    times = timetable(todo, cluster)
+    times = simulate_schedule(todo, cluster)
     needed_until: dict[str | None, float] = {}
     for run, (_, end) in zip(todo, times, strict=True):
         needed_until |= {key: max(end, needed_until.get(key, 0.0)) for key in run.spec.needs}
     changes: list[tuple[float, int]] = []
     for run, (start, end) in zip(todo, times, strict=True):
         changes += [(start, run.cost.disk_bytes), (end, -run.cost.temporary_bytes)]
-        changes.append((needed_until.get(_needed_with(run), math.inf), -run.cost.kept_bytes))
+        changes.append((needed_until.get(_deleted_after(run), math.inf), -run.cost.kept_bytes))
     # at the same time, negative changes come first, because a run deletes its files before the next run starts
     return max(accumulate(change for _, change in sorted(changes)), default=0)
 
 
-def _needed_with(run: Planned) -> str | None:
+def _deleted_after(run: PlannedRun) -> str | None:
     """Return the key of the run or encoder after whose last use the files of a run are deleted; None if they remain."""
     return run.key if run.spec.compared else subject_of(run.spec) if run.spec.caches else None

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from harness.planning.cost_model import costs
-from harness.planning.memory_model import gpu_bytes
-from harness.planning.plan import Plan, Planned
+from harness.planning.cost_model import read_network_costs
+from harness.planning.memory_model import peak_gpu_bytes
+from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import SCORED
 
 # An A100 executes an update with SMALL_UPDATE_FLOPS operations in about 50 ms, and is idle for much of this time.
@@ -17,34 +17,34 @@ SMALL_UPDATE_FLOPS = 1e12
 # Runs that only compute features need almost no GPU memory, and spend most of their time on reading images and
 # fitting classifiers.
 SMALL_PASS_FLOPS = 3e12
-SHARES = (0.25, 0.5, 1.0)  # fractions of a GPU; a small run gets the smallest one with enough memory
+GPU_SHARES = (0.25, 0.5, 1.0)  # fractions of a GPU; a small run gets the smallest one with enough memory
 # ASSUMED: the least time of an update on a GPU. `bench/step_cost.py` counts 1,221 kernels in a compiled update of a
 # ResNet-50, and assumes 4 microseconds for launching each. Smaller networks have fewer, and uncompiled ones more.
-LAUNCHING_S = 0.005
+MIN_UPDATE_S = 0.005
 
 
-def is_small(run: Planned, planned: Mapping[str, Planned]) -> bool:
+def is_small_run(run: PlannedRun, planned: Mapping[str, PlannedRun]) -> bool:
     """Return whether each update or forward pass of a run is so small that the run can share its GPU with others."""
     if run.spec.repeats:
-        return all(is_small(planned[key], planned) for key in run.spec.repeats)
+        return all(is_small_run(planned[key], planned) for key in run.spec.repeats)
     if not run.spec.updates:
-        _, forward = costs().encoder(run.cost.form)
+        _, forward = read_network_costs().encoder(run.cost.form)
         return SCORED * 2.0 * forward < SMALL_PASS_FLOPS
     return run.cost.flops / run.spec.updates < SMALL_UPDATE_FLOPS
 
 
-def share_of(plan: Plan, run: Planned, memory_gb: float | None) -> float:
+def choose_gpu_share(plan: Plan, run: PlannedRun, memory_gb: float | None) -> float:
     """Return the fraction of a GPU that a small run gets: the smallest in SHARES with enough memory for the run.
 
     If the GPU's memory is unknown, return the smallest fraction.
     """
     if memory_gb is None:
-        return SHARES[0]
-    needed_gb = gpu_bytes(run.spec, plan.specs, workers=1) / 1e9
-    return next((share for share in SHARES if needed_gb <= share * memory_gb), SHARES[-1])
+        return GPU_SHARES[0]
+    needed_gb = peak_gpu_bytes(run.spec, plan.specs, workers=1) / 1e9
+    return next((share for share in GPU_SHARES if needed_gb <= share * memory_gb), GPU_SHARES[-1])
 
 
-def with_sharing(plan: Plan, asked: float | None) -> Plan:
+def with_gpu_sharing(plan: Plan, asked: float | None) -> Plan:
     """Return the plan with costs that account for shared GPUs; `asked` is the fraction that the user has set.
 
     A run costs the larger of two times: that of its operations, and that of launching its kernels times its fraction of
@@ -54,11 +54,11 @@ def with_sharing(plan: Plan, asked: float | None) -> Plan:
     if memory_gb is None:
         return plan
 
-    def priced(run: Planned) -> Planned:
-        computing, launching = run.cost.device_hours, run.spec.updates * LAUNCHING_S / 3600
+    def priced(run: PlannedRun) -> PlannedRun:
+        computing, launching = run.cost.device_hours, run.spec.updates * MIN_UPDATE_S / 3600
         if computing >= launching or plan.scale.speed(run.cost.form).runs:
             return run
-        share = asked or (share_of(plan, run, memory_gb) if is_small(run, planned) else 1.0)
+        share = asked or (choose_gpu_share(plan, run, memory_gb) if is_small_run(run, planned) else 1.0)
         needed = max(computing, share * launching)
         return replace(run, cost=replace(run.cost, device_hours=needed, saved_hours=launching - needed))
 

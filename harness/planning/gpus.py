@@ -10,13 +10,13 @@ from harness.planning.machines import read_machines
 
 # GPU_MEMORY and NO_BFLOAT16 are names of two facts that are added to the resources that Ray reports for a node: the
 # memory of the node's smallest GPU, and the number of its GPUs without bfloat16, if not 0.
-GPU_MEMORY = "gpu_memory_gb"
-NO_BFLOAT16 = "gpus_without_bfloat16"
-GPUS_A_NODE = 8  # the assumed number of GPUs per node if a plan is made without a cluster
+GPU_MEMORY_KEY = "gpu_memory_gb"
+NO_BFLOAT16_KEY = "gpus_without_bfloat16"
+DEFAULT_GPUS_PER_NODE = 8  # the assumed number of GPUs per node if a plan is made without a cluster
 
 
 @dataclass(frozen=True)
-class Gpus:
+class ClusterGpus:
     """The GPUs of a cluster.
 
     memory_gb: the memory of the smallest GPU; None if no node reports its GPU memory.
@@ -27,25 +27,25 @@ class Gpus:
     number: int
     memory_gb: float | None = None
     cores: int = 1
-    a_node: int = GPUS_A_NODE
+    a_node: int = DEFAULT_GPUS_PER_NODE
     bfloat16: bool = True
 
 
-def gpus_of(nodes: Collection[Mapping[str, float]]) -> Gpus:
+def summarize_gpus(nodes: Collection[Mapping[str, float]]) -> ClusterGpus:
     """Summarise the GPUs of several nodes, given the resources that each node reports."""
     having = [node for node in nodes if node.get("GPU", 0) >= 1]
     if not having:
-        return Gpus(0)
-    return Gpus(
+        return ClusterGpus(0)
+    return ClusterGpus(
         number=sum(int(node["GPU"]) for node in having),
-        memory_gb=min((node[GPU_MEMORY] for node in having if GPU_MEMORY in node), default=None),
+        memory_gb=min((node[GPU_MEMORY_KEY] for node in having if GPU_MEMORY_KEY in node), default=None),
         cores=max(1, min(int(node.get("CPU", 0) // node["GPU"]) for node in having)),
         a_node=min(int(node["GPU"]) for node in having),
-        bfloat16=not any(node.get(NO_BFLOAT16) for node in having),
+        bfloat16=not any(node.get(NO_BFLOAT16_KEY) for node in having),
     )
 
 
-def gpus_seen() -> list[tuple[str, int, bool]]:
+def list_local_gpus() -> list[tuple[str, int, bool]]:
     """Return the name and memory in bytes of each GPU that torch can use, and whether it supports bfloat16."""
     import torch  # noqa: PLC0415  # importing torch takes seconds
 
@@ -58,17 +58,17 @@ def gpus_seen() -> list[tuple[str, int, bool]]:
     ]
 
 
-def reported_resources(seen: Collection[tuple[str, int, bool]]) -> dict[str, float]:
+def extra_gpu_resources(seen: Collection[tuple[str, int, bool]]) -> dict[str, float]:
     """Return facts about the GPUs of a node that are added to the resources that Ray reports for the node.
 
     Return an empty dictionary for a node without GPUs.
     """
-    memory_gb = smallest_gb([(name, memory) for name, memory, _ in seen])
+    memory_gb = smallest_memory_gb([(name, memory) for name, memory, _ in seen])
     lacking = sum(not bfloat16 for *_, bfloat16 in seen)
-    return ({GPU_MEMORY: memory_gb} if memory_gb else {}) | ({NO_BFLOAT16: lacking} if lacking else {})
+    return ({GPU_MEMORY_KEY: memory_gb} if memory_gb else {}) | ({NO_BFLOAT16_KEY: lacking} if lacking else {})
 
 
-def smallest_gb(seen: Collection[tuple[str, int]]) -> float | None:
+def smallest_memory_gb(seen: Collection[tuple[str, int]]) -> float | None:
     """Return the memory in GB of the smallest GPU in `seen`; None if there are no GPUs.
 
     GPUs report slightly more memory than their data sheet states. The returned memory is never above the number on the

@@ -14,23 +14,23 @@ from rich.text import Text
 
 from harness.core.units import format_duration
 from harness.planning.plan import Plan
-from harness.planning.progress import Board, Line, progress, title
+from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, run_title
 from harness.tracking.record import FINISHED
 from harness.tracking.runs_folder import Runs
 
-POLL_SECONDS = 1.0
-PLAIN_SECONDS = 20.0
+POLL_INTERVAL_S = 1.0
+SUMMARY_INTERVAL_S = 20.0
 
 
-def render(board: list[Line], elapsed_s: float, left_s: float | None) -> RenderableType:
+def render_progress(board: list[RunSnapshot], elapsed_s: float, left_s: float | None) -> RenderableType:
     table = Table(box=None, pad_edge=False)
     for name in ("run", "progress", "updates/s", "ETA"):
         table.add_column(name, justify="left" if name == "run" else "right")
     for line in board:
         if line.status == "running":
             speed = f"{line.seen.updates_per_s:.1f}" if line.seen else "-"
-            table.add_row(title(line.run), f"{line.share:.0%}", speed, format_duration(line.eta_s))
-    return Group(table, Text(progress(board, elapsed_s, left_s)))
+            table.add_row(run_title(line.run), f"{line.share:.0%}", speed, format_duration(line.eta_s))
+    return Group(table, Text(describe_progress(board, elapsed_s, left_s)))
 
 
 class LiveView:
@@ -46,7 +46,7 @@ class LiveView:
         rungs: Sequence[Callable[[], list[str]]] = (),
         console: Console | None = None,
     ) -> None:
-        self._board, self._say, self._rungs = Board(plan, runs, begun, dropped), say, rungs
+        self._board, self._say, self._rungs = ProgressPoller(plan, runs, begun, dropped), say, rungs
         self._console = console or Console()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="board", daemon=True)
@@ -61,11 +61,11 @@ class LiveView:
         self._stop.set()
         self._thread.join()
 
-    def _work(self, board: list[Line]) -> float:
+    def _work(self, board: list[RunSnapshot]) -> float:
         """Return the completed work in device-hours, which shows progress better than the number of runs."""
         return sum(line.share * line.run.cost.device_hours for line in board)
 
-    def _left_s(self, board: list[Line], elapsed_s: float) -> float | None:
+    def _left_s(self, board: list[RunSnapshot], elapsed_s: float) -> float | None:
         done = self._work(board) - self._work_before
         rest = sum(line.run.cost.device_hours for line in board) - self._work(board)
         return rest / done * elapsed_s if done > 0 else None
@@ -78,11 +78,11 @@ class LiveView:
 
     def _live(self) -> None:
         with Live(console=self._console, refresh_per_second=2, transient=True) as live:
-            while not self._stop.wait(POLL_SECONDS):
+            while not self._stop.wait(POLL_INTERVAL_S):
                 # shared storage fails now and then; the next update of the view will show everything
                 with suppress(OSError):
                     board, elapsed = self._board.look(), time.monotonic() - self._started
-                    shown = render(board, elapsed, self._left_s(board, elapsed))
+                    shown = render_progress(board, elapsed, self._left_s(board, elapsed))
                     live.update(Group(shown, *map(Text, self._rung_lines())))
                     self._report_stuck()
 
@@ -101,7 +101,7 @@ class LiveView:
         already_shown = {line.run.key for line in self._board.lines() if line.status in FINISHED}
         spoken, over = time.monotonic(), False
         while not over:
-            over = self._stop.wait(POLL_SECONDS)
+            over = self._stop.wait(POLL_INTERVAL_S)
             try:
                 board = self._board.look(everything=over)
             except OSError:
@@ -112,7 +112,9 @@ class LiveView:
                 if line.status in FINISHED and line.run.key not in already_shown:
                     already_shown.add(line.run.key)
                     spent = f" in {format_duration(line.seen.spent_s)}" if line.seen else ""
-                    self._say(f"{line.status}: {title(line.run)}{spent}")
-            if not over and time.monotonic() - spoken >= PLAIN_SECONDS:
+                    self._say(f"{line.status}: {run_title(line.run)}{spent}")
+            if not over and time.monotonic() - spoken >= SUMMARY_INTERVAL_S:
                 spoken = time.monotonic()
-                self._say("; ".join((progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines())))
+                self._say(
+                    "; ".join((describe_progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines()))
+                )

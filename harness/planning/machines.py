@@ -11,7 +11,7 @@ from harness.config.declarations import project_root, read_as
 from harness.config.yaml_document import Document, read_yaml, shown
 from harness.core.errors import ConfigError
 
-Precision = Literal["float32", "tf32", "bf16"]
+DataSheetPrecision = Literal["float32", "tf32", "bf16"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -24,8 +24,8 @@ class Machine:
 
     device: str
     reported: tuple[str, ...]
-    peak_tflops: dict[Precision, float]
-    assumed_precision: Precision
+    peak_tflops: dict[DataSheetPrecision, float]
+    assumed_precision: DataSheetPrecision
     assumed_fraction: float
     memory_gb: float | None = None
     memory_tb_s: float = math.inf
@@ -45,23 +45,23 @@ class MachinesFile:
     machines: dict[str, Machine]
 
 
-def machine_named(name: str, where: str) -> Machine:
+def find_machine(name: str, where: str) -> Machine:
     """Return a machine of experiments/machines.yaml; `where` is the setting that names the machine, for errors."""
     document = read_yaml(project_root() / "experiments" / "machines.yaml")
     known = read_as(MachinesFile, document).machines
-    _check(known, document)
+    _check_machines(known, document)
     if name not in known:
         problem = f"{shown(document.path)} has no machine '{name}'; known: {', '.join(known)}"
         raise ConfigError(f"{where}: {problem}")
     return known[name]
 
 
-def assumed_speeds() -> dict[str, float]:
+def assumed_tflops_by_device() -> dict[str, float]:
     """Return the assumed speed of each known GPU in TFLOP/s, by the name under which torch knows it."""
     return {name: machine.assumed_tflops for machine in read_machines().values() for name in machine.reported}
 
 
-def machine_reporting(device: str) -> str | None:
+def find_machine_name(device: str) -> str | None:
     """Return the machine that torch calls `device`; None if experiments/machines.yaml does not contain it."""
     return next((name for name, machine in read_machines().items() if device in machine.reported), None)
 
@@ -70,7 +70,7 @@ def read_machines() -> dict[str, Machine]:
     return read_as(MachinesFile, read_yaml(project_root() / "experiments" / "machines.yaml")).machines
 
 
-def _check(known: dict[str, Machine], document: Document) -> None:
+def _check_machines(known: dict[str, Machine], document: Document) -> None:
     reported = Counter(name for machine in known.values() for name in machine.reported)
     for name, machine in known.items():
         if machine.assumed_precision not in machine.peak_tflops:

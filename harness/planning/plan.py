@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Literal
 
 from harness.config.members import Expansion
-from harness.planning.cost_model import Cost, Scale, cost, costs
+from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
 from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import seems_free
@@ -19,11 +19,11 @@ from harness.tracking.mlflow_tags import NAME
 from harness.tracking.record import FINISHED, Record, RecordError
 from harness.tracking.runs_folder import Runs
 
-Status = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
+RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 
 
 @dataclass(frozen=True)
-class Planned:
+class PlannedRun:
     """A run in a plan.
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
@@ -32,10 +32,10 @@ class Planned:
 
     key: str
     spec: Run
-    status: Status
+    status: RunStatus
     cells: tuple[str, ...]
     seed: int
-    cost: Cost
+    cost: RunCost
     other_code: bool = False
 
     @property
@@ -62,7 +62,7 @@ class Planned:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Stored:
+class DatasetFootprint:
     """The disk space and CPU cores that a stored version of a dataset, such as `imagenet-500px`, needs.
 
     cores_a_gpu: the number of CPU cores that decode images as fast as one GPU needs them for training.
@@ -78,13 +78,13 @@ class Plan:
     """All runs that the tables need, each after the runs on which it depends, and all encoders that are evaluated."""
 
     profile: str
-    runs: tuple[Planned, ...]
+    runs: tuple[PlannedRun, ...]
     subjects: dict[str, Subject]
     runs_before_sharing: int  # the number of runs if no two table cells shared a run
-    scale: Scale
+    scale: MachineSpeeds
 
     @property
-    def missing(self) -> tuple[Planned, ...]:
+    def missing(self) -> tuple[PlannedRun, ...]:
         """Return the runs that a sweep has to execute.
 
         A run whose record is unreadable is left out, because the user has to look at the record first.
@@ -101,15 +101,15 @@ class Plan:
         """Return the specs of all runs and of the encoders that they evaluate, by key."""
         return {**self.subjects, **{run.key: run.spec for run in self.runs}}
 
-    def stored(self) -> list[Stored]:
+    def stored(self) -> list[DatasetFootprint]:
         """Return the disk space and CPU cores for each way of storing the photographs of unfinished pretrainings.
 
         Return an empty list if no unfinished pretraining uses photographs.
         """
-        known = costs().photographs
+        known = read_network_costs().photographs
         taken = [run.images_s for run in self.missing if run.spec.pretrains and run.dataset in known]
         return [
-            Stored(
+            DatasetFootprint(
                 dataset=name,
                 disk_bytes=each.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
                 cores_a_gpu=max(taken) / each.images_s_a_core,
@@ -144,7 +144,7 @@ class Plan:
         return labels
 
 
-def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: Scale) -> Plan:
+def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: MachineSpeeds) -> Plan:
     """Combine the runs of several tables, and find the state and cost of each run."""
     specs: dict[str, Run] = {}
     subjects: dict[str, Subject] = {}
@@ -164,24 +164,28 @@ def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: Scale) -> Plan
     known = {**subjects, **specs}
     planned = []
     for key, spec in ordered:
-        now, record = _standing(runs, key, spec, seems_free)
+        now, record = _read_status_and_record(runs, key, spec, seems_free)
         other_code = record is not None and by_other_code(record)
-        planned.append(Planned(key, spec, now, tuple(cells[key]), seeds[key], cost(spec, known, scale), other_code))
+        planned.append(
+            PlannedRun(key, spec, now, tuple(cells[key]), seeds[key], estimate_cost(spec, known, scale), other_code)
+        )
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
     return Plan(profile, tuple(planned), subjects, runs_before_sharing, scale)
 
 
-def status(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool] = seems_free) -> Status:
+def read_status(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool] = seems_free) -> RunStatus:
     """Return the state of a run; `free(folder)` returns whether no process works on the run in `folder`.
 
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
     process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
     count as diverged too, because there is no encoder to evaluate.
     """
-    return _standing(runs, key, spec, free)[0]
+    return _read_status_and_record(runs, key, spec, free)[0]
 
 
-def _standing(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool]) -> tuple[Status, Record | None]:
+def _read_status_and_record(
+    runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool]
+) -> tuple[RunStatus, Record | None]:
     """Return the state of a run, and the record from which it was read."""
     try:
         record = runs.read(key)
@@ -196,5 +200,5 @@ def _standing(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool]) ->
     return "missing" if record.state == "retired" else record.state, record
 
 
-def hours(runs: Iterable[Planned]) -> float:
+def total_device_hours(runs: Iterable[PlannedRun]) -> float:
     return math.fsum(run.cost.device_hours for run in runs)

@@ -9,22 +9,22 @@ from dataclasses import dataclass
 
 from harness.core.units import format_duration
 from harness.execution.run_observer import RunProgress, read_progress
-from harness.planning.plan import Plan, Planned, status
+from harness.planning.plan import Plan, PlannedRun, read_status
 from harness.tracking.record import FINISHED
 from harness.tracking.runs_folder import Runs
 
 # A run is reported if it makes no update for the usual time of STUCK_UPDATES updates, and for at least STUCK_SECONDS,
 # because compiling or scoring a network can take several minutes.
-STUCK_UPDATES, STUCK_SECONDS = 100, 900.0
+STALL_UPDATES, MIN_STALL_TIMEOUT_S = 100, 900.0
 # number of runs whose state is read from shared storage at each refresh; each run takes about eight file operations
-READ_AT_ONCE = 8
+RUNS_PER_POLL = 8
 
 
 @dataclass(frozen=True)
-class Line:
+class RunSnapshot:
     """The state of one run, as `harness run` and `harness status` show it."""
 
-    run: Planned
+    run: PlannedRun
     status: str
     seen: RunProgress | None
 
@@ -43,30 +43,30 @@ class Line:
         return (self.seen.total - self.seen.done) / self.seen.updates_per_s
 
 
-def patience_s(seen: RunProgress) -> float:
+def stall_timeout_s(seen: RunProgress) -> float:
     """Return for how many seconds a run may make no update before it is reported."""
-    return max(STUCK_SECONDS, STUCK_UPDATES / seen.updates_per_s)
+    return max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / seen.updates_per_s)
 
 
-def lines(plan: Plan, runs: Runs) -> list[Line]:
+def read_snapshots(plan: Plan, runs: Runs) -> list[RunSnapshot]:
     """Return the current state of every run in the plan.
 
     The state is read from disk, so it does not matter which process executes the run.
     """
-    return [_line(run, runs) for run in plan.runs]
+    return [_read_snapshot(run, runs) for run in plan.runs]
 
 
-def _line(run: Planned, runs: Runs) -> Line:
-    return Line(run, status(runs, run.key, run.spec), read_progress(runs.folder(run.key)))
+def _read_snapshot(run: PlannedRun, runs: Runs) -> RunSnapshot:
+    return RunSnapshot(run, read_status(runs, run.key, run.spec), read_progress(runs.folder(run.key)))
 
 
-def title(run: Planned) -> str:
+def run_title(run: PlannedRun) -> str:
     """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
     more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
     return f"{run.kind} {run.cells[0]}{more} seed {run.seed}"
 
 
-def summary(board: list[Line]) -> str:
+def describe_run_counts(board: list[RunSnapshot]) -> str:
     """Return a text that says how many runs have finished and how many have failed."""
     done = sum(line.status in FINISHED for line in board)
     failed = sum(line.status == "failed" for line in board)
@@ -74,12 +74,12 @@ def summary(board: list[Line]) -> str:
     return f"{done} of {len(board)} runs finished{bad}"
 
 
-def progress(board: list[Line], elapsed_s: float, left_s: float | None) -> str:
-    """Return the same text as `summary`, followed by the elapsed and the remaining time."""
-    return f"{summary(board)}; elapsed {format_duration(elapsed_s)}, ETA {format_duration(left_s)}"
+def describe_progress(board: list[RunSnapshot], elapsed_s: float, left_s: float | None) -> str:
+    """Return the same text as `describe_run_counts`, followed by the elapsed and the remaining time."""
+    return f"{describe_run_counts(board)}; elapsed {format_duration(elapsed_s)}, ETA {format_duration(left_s)}"
 
 
-class Board:
+class ProgressPoller:
     """The last known state of every run in a plan.
 
     Storage that many machines share cannot answer thousands of requests a second. Each call of `look` therefore reads
@@ -93,17 +93,17 @@ class Board:
         `begun` contains the keys of the runs that this sweep has begun so far, and `dropped` those that it has dropped.
         """
         self._runs, self._begun, self._dropped = runs, begun, dropped
-        self._lines = {line.run.key: line for line in lines(plan, runs)}
+        self._lines = {line.run.key: line for line in read_snapshots(plan, runs)}
         self._read = dict.fromkeys(self._lines, 0)  # for each run, the number of the last call of `look` that read it
         self._looks = 0
         self._queued: set[str] = set()  # the runs in `begun` that `look` has noticed
         self._moved: dict[str, tuple[int, float]] = {}  # for each run: its number of updates, and when it last changed
         self._reported: set[str] = set()
 
-    def lines(self) -> list[Line]:
+    def lines(self) -> list[RunSnapshot]:
         return [line for key, line in self._lines.items() if key not in self._dropped]
 
-    def look(self, everything: bool = False) -> list[Line]:
+    def look(self, everything: bool = False) -> list[RunSnapshot]:
         """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
         self._looks += 1
         unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED]
@@ -112,9 +112,9 @@ class Board:
             if key in self._begun and key not in self._queued:
                 self._queued.add(key)
                 self._read[key] = self._looks - 1
-        for key in unfinished if everything else heapq.nsmallest(READ_AT_ONCE, unfinished, self._turn):
+        for key in unfinished if everything else heapq.nsmallest(RUNS_PER_POLL, unfinished, self._turn):
             self._read[key] = self._looks
-            line = self._lines[key] = _line(self._lines[key].run, self._runs)
+            line = self._lines[key] = _read_snapshot(self._lines[key].run, self._runs)
             done = line.seen.done if line.seen else 0
             if line.status != "running" or self._moved.get(key, (-1, 0.0))[0] != done:
                 self._moved[key] = done, time.monotonic()
@@ -126,11 +126,11 @@ class Board:
             line, still_s = self._lines[key], time.monotonic() - since
             if line.status != "running" or key in self._reported or line.seen is None or line.seen.updates_per_s <= 0:
                 continue
-            if done < line.seen.total and still_s > patience_s(line.seen):
+            if done < line.seen.total and still_s > stall_timeout_s(line.seen):
                 self._reported.add(key)
                 usual = f"{1 / line.seen.updates_per_s:.2g} s"
                 problem = f"no update for {format_duration(still_s)}, although an update usually takes {usual}"
-                yield f"{title(line.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
+                yield f"{run_title(line.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
 
     def _turn(self, key: str) -> tuple[bool, int]:
         # every tenth call of `look` first reads the runs that were not being executed so far, because other sweeps may

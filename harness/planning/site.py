@@ -11,7 +11,7 @@ from harness.core.errors import ConfigError
 from harness.execution.context import online_classifier, online_knn
 from harness.tracking.runs_folder import REHEARSAL, Runs
 
-SMALLEST_PART = 0.01  # the smallest fraction of a GPU that a run may use
+MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,7 +50,7 @@ class Site:
     def rehearsal(self) -> Site:
         """Return the settings for rehearsals: the same cluster and data, but another HARNESS_HOME."""
         home = self.home / REHEARSAL
-        return replace(self, home=home, tracking_uri=_own_store(home))
+        return replace(self, home=home, tracking_uri=_local_tracking_uri(home))
 
     @property
     def ray(self) -> Path:
@@ -65,29 +65,29 @@ def read_site() -> Site:
     return Site(
         home=home,
         data=data_folder(),
-        tracking_uri=_text(values.get("tracking_uri")) or _own_store(home),
-        ray_address=_text(values.get("ray_address")),
-        workers=_whole(values.get("workers")),
-        threads=_whole(values.get("threads")),
-        gpu_share=_part(values.get("gpu_share")),
+        tracking_uri=_optional_text(values.get("tracking_uri")) or _local_tracking_uri(home),
+        ray_address=_optional_text(values.get("ray_address")),
+        workers=_parse_count(values.get("workers")),
+        threads=_parse_count(values.get("threads")),
+        gpu_share=_parse_gpu_share(values.get("gpu_share")),
         online_classifier=online_classifier(),
         online_knn=online_knn(),
-        scratch=_on_every_node(values.get("scratch")),
+        scratch=_parse_scratch(values.get("scratch")),
     )
 
 
-def check_writable(site: Site) -> None:
+def check_site_writable(site: Site) -> None:
     """Raise ConfigError if results cannot be written, so that the user learns this before hours of training."""
     for name, folder in (("HARNESS_HOME=", site.home), ("HARNESS_DATA=", site.data)):
-        _check_folder(folder, name, "name another folder")
+        _check_folder_writable(folder, name, "name another folder")
 
 
-def check_built(folder: Path) -> None:
+def check_tables_writable(folder: Path) -> None:
     """Raise ConfigError if tables cannot be written to this folder."""
-    _check_folder(folder, "", "make it writable, because tables are written there")
+    _check_folder_writable(folder, "", "make it writable, because tables are written there")
 
 
-def _check_folder(folder: Path, name: str, remedy: str) -> None:
+def _check_folder_writable(folder: Path, name: str, remedy: str) -> None:
     probe = folder / f".probe.{os.getpid()}"
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -97,11 +97,11 @@ def _check_folder(folder: Path, name: str, remedy: str) -> None:
         raise ConfigError(f"{name}{folder} cannot be written ({error.strerror}); {remedy}") from None
 
 
-def _text(setting: Setting | None) -> str | None:
+def _optional_text(setting: Setting | None) -> str | None:
     return setting.text if setting else None
 
 
-def _own_store(home: Path) -> str:
+def _local_tracking_uri(home: Path) -> str:
     """Return the address of the local MLflow database."""
     if "?" in str(home):
         problem = "contains a question mark, which would end the address of MLflow's database"
@@ -109,13 +109,13 @@ def _own_store(home: Path) -> str:
     return f"sqlite:///{home / 'mlflow.db'}"
 
 
-def _on_every_node(setting: Setting | None) -> str:
+def _parse_scratch(setting: Setting | None) -> str:
     if setting and not Path(setting.text).is_absolute():
         raise setting.error("must be the absolute path of a folder that exists on every node")
     return setting.text if setting else ""
 
 
-def _whole(setting: Setting | None) -> int | None:
+def _parse_count(setting: Setting | None) -> int | None:
     if setting is None:
         return None
     if not (setting.text.isascii() and setting.text.isdigit()) or int(setting.text) < 1:
@@ -123,13 +123,13 @@ def _whole(setting: Setting | None) -> int | None:
     return int(setting.text)
 
 
-def _part(setting: Setting | None) -> float | None:
+def _parse_gpu_share(setting: Setting | None) -> float | None:
     if setting is None:
         return None
     try:
         part = float(setting.text)
     except ValueError:
         part = 0.0
-    if not SMALLEST_PART <= part <= 1:
-        raise setting.error(f"must be a number from {SMALLEST_PART} to 1, such as 0.5 for two runs on each GPU")
+    if not MIN_GPU_SHARE <= part <= 1:
+        raise setting.error(f"must be a number from {MIN_GPU_SHARE} to 1, such as 0.5 for two runs on each GPU")
     return part

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
-from harness.planning.cost_model import Speed, costs
+from harness.planning.cost_model import Speed, read_network_costs
 from harness.planning.machines import Machine
 from harness.specs.base import Run, subject_of
 from harness.specs.costs import Form, Work
@@ -18,7 +18,7 @@ from harness.tracking.runs_folder import REHEARSAL, UPDATE_CHECKS, Runs
 from harness.tracking.spec_file import read_spec
 
 
-def speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
+def measured_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
     """Return the speed of a machine for each `Form`, which is a combination of kind of run, encoder and image size.
 
     The speed is the number of operations of all finished runs with the same `Form`, divided by their device time.
@@ -31,19 +31,19 @@ def speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
-            seconds = 0.0 if record is None else device_seconds(record, machine) * _after_start(record)
+            seconds = 0.0 if record is None else device_seconds(record, machine) * _fraction_after_first_update(record)
             if record is None or seconds <= 0:
                 continue
-            done = _work(record, runs)
+            done = _recorded_work(record, runs)
         # a KeyError means that the run used a dataset that its user has deleted since
         except (RecordError, StructureError, ConfigError, OSError, KeyError, json.JSONDecodeError):
             continue
         spent[done.form].append((done.flops, seconds))
     rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
-    return _checked(runs, machine) | _rehearsed(rehearsal, machine) | _averaged(spent)
+    return _compile_check_speeds(runs, machine) | _rehearsal_speeds(rehearsal, machine) | _mean_speeds(spent)
 
 
-def _after_start(record: Record) -> float:
+def _fraction_after_first_update(record: Record) -> float:
     """Return the fraction of a pretraining's time that came after its first update; 1 for other runs.
 
     A short pretraining spends most of its time on compiling, which does not grow with the number of updates.
@@ -53,7 +53,7 @@ def _after_start(record: Record) -> float:
     return 1 - record.cost.get("first_update_s", 0.0) / record.cost["wall_s"]
 
 
-def _averaged(spent: Mapping[Form, Sequence[tuple[float, float]]]) -> dict[Form, Speed]:
+def _mean_speeds(spent: Mapping[Form, Sequence[tuple[float, float]]]) -> dict[Form, Speed]:
     """Return the speed for each `Form`, given the operations and device-seconds of every measured run."""
     return {
         form: Speed(sum(flops for flops, _ in one) / sum(seconds for _, seconds in one) / 1e12, len(one))
@@ -61,7 +61,7 @@ def _averaged(spent: Mapping[Form, Sequence[tuple[float, float]]]) -> dict[Form,
     }
 
 
-def _rehearsed(runs: Runs, machine: Machine) -> dict[Form, Speed]:
+def _rehearsal_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
     """Return the speeds measured in a rehearsal, without start-up, which takes most of a short run's time."""
     spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
@@ -71,16 +71,16 @@ def _rehearsed(runs: Runs, machine: Machine) -> dict[Form, Speed]:
                 continue
             if record.environment.get("device") not in machine.reported:
                 continue
-            done = _work(record, runs)
-            devices = _devices(record) * float(record.environment.get("world", 1))
+            done = _recorded_work(record, runs)
+            devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
             flops = done.flops / read_spec(runs, key, Run).updates
             spent[done.form].append((flops, record.cost["update_s"] * devices))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
-    return _averaged(spent)
+    return _mean_speeds(spent)
 
 
-def _checked(runs: Runs, machine: Machine) -> dict[Form, Speed]:
+def _compile_check_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
     """Return the speeds of the trial updates that harness/execution/compile_check.py has stored.
 
     The speed of compiled updates is used only if they gave the same numbers as updates that are not compiled.
@@ -91,13 +91,13 @@ def _checked(runs: Runs, machine: Machine) -> dict[Form, Speed]:
             told = json.loads(path.read_text(encoding="utf-8"))
             if told["facts"]["device"] not in machine.reported:
                 continue
-            done = read_spec(runs, told["run"], Run).work(costs(), {})
+            done = read_spec(runs, told["run"], Run).work(read_network_costs(), {})
             usable = ("plain_update_s", "compiled_update_s") if told["agrees"] else ("plain_update_s",)
             update_s = min(told["found"][name] for name in usable)
             spent[done.form].append((done.flops / told["updates"], update_s * told["facts"]["world"]))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
-    return _averaged(spent)
+    return _mean_speeds(spent)
 
 
 def device_seconds(record: Record, machine: Machine) -> float:
@@ -109,16 +109,20 @@ def device_seconds(record: Record, machine: Machine) -> float:
     """
     if record.state != "done" or record.environment.get("device") not in machine.reported:
         return 0.0
-    return (record.cost.get("worker_s", 0.0) + record.cost.get("companions_worker_s", 0.0)) * _devices(record)
+    return (record.cost.get("worker_s", 0.0) + record.cost.get("companions_worker_s", 0.0)) * _devices_per_worker(
+        record
+    )
 
 
-def _devices(record: Record) -> float:
+def _devices_per_worker(record: Record) -> float:
     """Return the number of CPU cores, or the fraction of a GPU, that each worker of a run had."""
     amount = "threads" if record.environment.get("device") == "cpu" else "gpu_share"
     return float(record.environment.get(amount, 1))
 
 
-def _work(record: Record, runs: Runs) -> Work:
+def _recorded_work(record: Record, runs: Runs) -> Work:
     spec = spec_from(record.spec, Run)
     subject = subject_of(spec)
-    return spec.work(costs(), {key: read_spec(runs, key) for key in (subject, *spec.repeats) if key is not None})
+    return spec.work(
+        read_network_costs(), {key: read_spec(runs, key) for key in (subject, *spec.repeats) if key is not None}
+    )

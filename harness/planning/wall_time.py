@@ -9,18 +9,18 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from harness.core.errors import ConfigError
-from harness.planning.plan import Planned
+from harness.planning.plan import PlannedRun
 
 # In each update, a device waits for the other devices as long as it takes to process EXCHANGE_IMAGES images.
 # With 20 images, the predicted times for a ResNet-50 on 8 to 256 H100s agree within 10 % with docs/speed.md.
-EXCHANGE_IMAGES = 20
+SYNC_OVERHEAD_IMAGES = 20
 # An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
 # If activations are recomputed in the backward pass, an update takes as long as five forward passes.
-RECOMPUTING = 5 / 4
+RECOMPUTATION_SLOWDOWN = 5 / 4
 
 
 @dataclass(frozen=True)
-class Cluster:
+class GpuAllocation:
     """The devices of a cluster, and how many of them each run uses.
 
     `workers` contains the number of devices for some runs, by run key; all other runs use `gpus_per_run` devices.
@@ -38,11 +38,11 @@ class Cluster:
             by = "--gpus-per-run or HARNESS_WORKERS"
             raise ConfigError(f"--gpus {self.gpus}: each run uses {self.gpus_per_run}, set by {by}; give more GPUs")
 
-    def devices_of(self, run: Planned) -> int:
+    def devices_of(self, run: PlannedRun) -> int:
         """Return the number of devices that work on a run."""
         return self.workers.get(run.key, self.gpus_per_run)
 
-    def hours_of(self, run: Planned) -> float:
+    def hours_of(self, run: PlannedRun) -> float:
         """Return how many hours a run takes from its start to its end.
 
         If several devices share the images of an update, each of them waits for the batch statistics and gradients of
@@ -50,19 +50,19 @@ class Cluster:
         """
         devices = self.devices_of(run)
         images = (run.spec.update_batch or math.inf) / devices
-        more = RECOMPUTING if run.key in self.recomputing else 1.0
-        return run.cost.device_hours / devices * more * (1 + EXCHANGE_IMAGES / images if devices > 1 else 1.0)
+        more = RECOMPUTATION_SLOWDOWN if run.key in self.recomputing else 1.0
+        return run.cost.device_hours / devices * more * (1 + SYNC_OVERHEAD_IMAGES / images if devices > 1 else 1.0)
 
 
-ONE_AT_A_TIME = Cluster(gpus=1)
+SINGLE_DEVICE = GpuAllocation(gpus=1)
 
 
-def wall_hours(todo: Sequence[Planned], cluster: Cluster) -> float:
+def wall_hours(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> float:
     """Return the hours until a cluster has executed all runs in `todo`."""
-    return max((end for _, end in timetable(todo, cluster)), default=0.0)
+    return max((end for _, end in simulate_schedule(todo, cluster)), default=0.0)
 
 
-def timetable(todo: Sequence[Planned], cluster: Cluster) -> list[tuple[float, float]]:
+def simulate_schedule(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> list[tuple[float, float]]:
     """Simulate how a cluster executes the runs in `todo`, and return after how many hours each run starts and ends.
 
     The first run in `todo` that can start begins as soon as enough devices are free, and no later run starts before it.

@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from harness.core.errors import ConfigError
-from harness.scheduling.demand import Demand, describe_demand
+from harness.scheduling.demand import ResourceDemand, describe_demand
 
-GRAIN = 10_000  # Ray counts a CPU or a GPU in ten-thousandths
-Resources = Mapping[str, float]  # the resources of a node, by the names that Ray gives them
+UNITS_PER_CPU_OR_GPU = 10_000  # Ray counts a CPU or a GPU in ten-thousandths
+NodeResources = Mapping[str, float]  # the resources of a node, by the names that Ray gives them
 
 
-class Slot(NamedTuple):
+class WorkerSlot(NamedTuple):
     """The CPUs and the part of a GPU that are reserved for one worker, both in ten-thousandths."""
 
     node: str
@@ -26,16 +26,16 @@ class Slot(NamedTuple):
 class _Node:
     """The resources of a node, and how much of each is free, in ten-thousandths."""
 
-    has: Resources
+    has: NodeResources
     cpus: int
     devices: list[int]
 
     @classmethod
-    def empty(cls, has: Resources) -> _Node:
-        return cls(has, _grains(has.get("CPU", 0.0)), [GRAIN] * int(has.get("GPU", 0.0)))
+    def empty(cls, has: NodeResources) -> _Node:
+        return cls(has, _to_units(has.get("CPU", 0.0)), [UNITS_PER_CPU_OR_GPU] * int(has.get("GPU", 0.0)))
 
 
-class Capacity:
+class ClusterCapacity:
     """Assigns each worker to a node and a GPU.
 
     Like Ray, this class chooses the fullest GPU that still has enough free capacity for the worker.
@@ -43,21 +43,21 @@ class Capacity:
     All workers of a run get the same node if a node has enough free capacity for all of them.
     """
 
-    def __init__(self, nodes: Mapping[str, Resources]) -> None:
+    def __init__(self, nodes: Mapping[str, NodeResources]) -> None:
         """Start with all nodes free; `nodes` maps Ray's id of each node, which is never reused, to its resources."""
         self._nodes = {name: _Node.empty(has) for name, has in nodes.items()}
 
-    def follow(self, nodes: Mapping[str, Resources]) -> tuple[int, int]:
+    def follow(self, nodes: Mapping[str, NodeResources]) -> tuple[int, int]:
         """Replace the nodes by those that are alive now; return how many have disappeared and how many are new."""
         gone, new = len(self._nodes.keys() - nodes.keys()), len(nodes.keys() - self._nodes.keys())
         self._nodes = {name: self._nodes.get(name) or _Node.empty(has) for name, has in nodes.items()}
         return gone, new
 
-    def fits(self, demand: Demand) -> bool:
+    def fits(self, demand: ResourceDemand) -> bool:
         """Return whether the cluster would have enough resources for a run if it executed no other run."""
-        return Capacity({name: node.has for name, node in self._nodes.items()}).take(demand) is not None
+        return ClusterCapacity({name: node.has for name, node in self._nodes.items()}).take(demand) is not None
 
-    def take(self, demand: Demand) -> tuple[Slot, ...] | None:
+    def take(self, demand: ResourceDemand) -> tuple[WorkerSlot, ...] | None:
         """Reserve resources for every worker and return them; if there is not enough for all workers, return None."""
         if demand.workers > 1:
             for name in sorted(self._nodes, key=self._free):
@@ -66,7 +66,7 @@ class Capacity:
                     return slots
         return self._slots(demand, list(self._nodes))
 
-    def give(self, slots: Iterable[Slot]) -> None:
+    def give(self, slots: Iterable[WorkerSlot]) -> None:
         """Release the resources of a run, except on nodes that have disappeared."""
         for slot in slots:
             if slot.node in self._nodes:
@@ -76,17 +76,17 @@ class Capacity:
         node = self._nodes[name]
         return sum(node.devices), node.cpus
 
-    def _slots(self, demand: Demand, node_names: Sequence[str]) -> tuple[Slot, ...] | None:
-        slots: list[Slot] = []
+    def _slots(self, demand: ResourceDemand, node_names: Sequence[str]) -> tuple[WorkerSlot, ...] | None:
+        slots: list[WorkerSlot] = []
         while len(slots) < demand.workers:
-            slot = self._slot(_grains(demand.cpus), _grains(demand.gpu), node_names)
+            slot = self._slot(_to_units(demand.cpus), _to_units(demand.gpu), node_names)
             if slot is None:
                 self.give(slots)
                 return None
             slots.append(slot)
         return tuple(slots)
 
-    def _slot(self, cpus: int, gpu: int, node_names: Sequence[str]) -> Slot | None:
+    def _slot(self, cpus: int, gpu: int, node_names: Sequence[str]) -> WorkerSlot | None:
         fitting = [
             (left, name, device)
             for name in node_names
@@ -97,24 +97,24 @@ class Capacity:
         if not fitting:
             return None
         _, name, device = min(fitting)
-        slot = Slot(name, cpus, device if gpu else None, gpu)
+        slot = WorkerSlot(name, cpus, device if gpu else None, gpu)
         self._move(slot, -1)
         return slot
 
-    def _move(self, slot: Slot, sign: int) -> None:
+    def _move(self, slot: WorkerSlot, sign: int) -> None:
         node = self._nodes[slot.node]
         node.cpus += sign * slot.cpus
         if slot.device is not None:
             node.devices[slot.device] += sign * slot.gpu
 
 
-def check_fits(nodes: Sequence[Resources], demands: Iterable[Demand]) -> None:
+def check_demands_fit(nodes: Sequence[NodeResources], demands: Iterable[ResourceDemand]) -> None:
     """Raise ConfigError if a run needs more than the whole cluster has, because it would otherwise wait for ever."""
     named = {str(number): node for number, node in enumerate(nodes)}
     for demand in sorted(set(demands), key=lambda one: (one.workers, one.gpu)):
-        if Capacity(named).take(demand) is not None:
+        if ClusterCapacity(named).take(demand) is not None:
             continue
-        one, capacity, places = replace(demand, workers=1), Capacity(named), 0
+        one, capacity, places = replace(demand, workers=1), ClusterCapacity(named), 0
         while capacity.take(one) is not None:
             places += 1
         names = ("CPU", "GPU") if demand.gpu else ("CPU",)
@@ -125,5 +125,5 @@ def check_fits(nodes: Sequence[Resources], demands: Iterable[Demand]) -> None:
         )
 
 
-def _grains(amount: float) -> int:
-    return round(amount * GRAIN)
+def _to_units(amount: float) -> int:
+    return round(amount * UNITS_PER_CPU_OR_GPU)

@@ -6,15 +6,15 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-from harness.planning.gpu_sharing import is_small, share_of
-from harness.planning.gpus import Gpus
+from harness.planning.gpu_sharing import choose_gpu_share, is_small_run
+from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.planning.workers import recomputing, workers_of
+from harness.planning.workers import choose_worker_counts, runs_needing_recomputation
 
 
 @dataclass(frozen=True, kw_only=True)
-class Demand:
+class ResourceDemand:
     """The resources that a run needs. `gpu` is the fraction of a GPU for each worker.
 
     `gpu` is 0 if the cluster has no GPUs.
@@ -28,36 +28,36 @@ class Demand:
     recomputes: bool = False
 
 
-def demands(plan: Plan, site: Site, gpus: Gpus) -> dict[str, Demand]:
+def resource_demands(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, ResourceDemand]:
     """Map the key of each missing run to the resources that this run needs on a cluster with these GPUs.
 
     Small runs with one worker get a fraction of a GPU and of its CPU threads; in all other runs, every worker gets a
     whole GPU. If there are enough GPUs for all runs, small runs get a whole GPU too. If the site sets `gpu_share`,
     every run with one worker gets this fraction of a GPU.
 
-    Raises ConfigError if runs cannot use these GPUs; see `workers_of`.
+    Raises ConfigError if runs cannot use these GPUs; see `choose_worker_counts`.
     """
     if gpus.memory_gb is None:  # no node reported the memory of its GPUs
         gpus = replace(gpus, memory_gb=plan.scale.machine.memory_gb)
     planned, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores
     crowded = len(plan.missing) > gpus.number
     demand_of = {}
-    chosen = workers_of(plan, plan.missing, gpus, site.workers)
-    full = recomputing(plan, chosen, gpus.memory_gb) if gpus.number else ()
+    chosen = choose_worker_counts(plan, plan.missing, gpus, site.workers)
+    full = runs_needing_recomputation(plan, chosen, gpus.memory_gb) if gpus.number else ()
     for key, workers in chosen.items():
         if workers > 1 or not gpus.number:
             gpu = 1.0 if gpus.number else 0.0
-            demand_of[key] = Demand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in full)
+            demand_of[key] = ResourceDemand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in full)
         else:
-            small = crowded and is_small(planned[key], planned)
-            share = site.gpu_share or (share_of(plan, planned[key], gpus.memory_gb) if small else 1.0)
+            small = crowded and is_small_run(planned[key], planned)
+            share = site.gpu_share or (choose_gpu_share(plan, planned[key], gpus.memory_gb) if small else 1.0)
             cpus = max(1, int(threads * share))
-            demand_of[key] = Demand(workers=1, cpus=cpus, gpu=share, recomputes=key in full)
+            demand_of[key] = ResourceDemand(workers=1, cpus=cpus, gpu=share, recomputes=key in full)
     return demand_of
 
 
 @dataclass(frozen=True)
-class Rehearsed:
+class RehearsedRuns:
     """The full runs that a rehearsal tries in short versions.
 
     `stand_ins` maps the key of each short run to the key of its full run.
@@ -66,17 +66,17 @@ class Rehearsed:
     plan: Plan
     stand_ins: Mapping[str, str]
 
-    def demands(self, site: Site, gpus: Gpus) -> dict[str, Demand]:
+    def demands(self, site: Site, gpus: ClusterGpus) -> dict[str, ResourceDemand]:
         """Return the resources for each short run of a rehearsal: those that the corresponding full run will need.
 
         If a full run has already finished, its resources are computed as if it still had to be executed.
         """
         anew = replace(self.plan, runs=tuple(replace(run, status="missing") for run in self.plan.runs))
-        asked = demands(anew, site, gpus) | demands(self.plan, site, gpus)
+        asked = resource_demands(anew, site, gpus) | resource_demands(self.plan, site, gpus)
         return {short: asked[run] for short, run in self.stand_ins.items() if run in asked}
 
 
-def choices(demands: Collection[Demand]) -> str:
+def summarize_demands(demands: Collection[ResourceDemand]) -> str:
     """Describe how many runs use several GPUs or compute activations twice, as in `runs on 8 GPUs each: 24`.
 
     Return an empty text if no run uses several GPUs or computes activations twice.
@@ -87,7 +87,7 @@ def choices(demands: Collection[Demand]) -> str:
     return ", ".join([*told, *([f"runs that recompute activations to fit into memory: {saving}"] if saving else [])])
 
 
-def describe_demand(demand: Demand) -> str:
+def describe_demand(demand: ResourceDemand) -> str:
     """Describe in words which resources a run needs."""
     gpu = f" and {demand.gpu:g} GPU" if demand.gpu else ""
     needs = f"{demand.cpus:g} CPU{gpu}"

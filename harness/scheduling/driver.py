@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING, Any
 from harness.core.errors import ConfigError
 from harness.core.signals import KEPT, DriverShutdown
 from harness.execution.context import RunContext
-from harness.planning.gpus import Gpus, gpus_of
+from harness.planning.gpus import ClusterGpus, summarize_gpus
 from harness.planning.live_view import LiveView
-from harness.planning.plan import Plan, Planned, Status, status
+from harness.planning.plan import Plan, PlannedRun, RunStatus, read_status
 from harness.planning.site import Site
-from harness.scheduling.capacity import check_fits
-from harness.scheduling.demand import Rehearsed, choices, demands
-from harness.scheduling.head_liveness import LOST_SECONDS, HeadWatchdog, anchor
-from harness.scheduling.nodes import refuse, staying
-from harness.scheduling.ray_cluster import connected
-from harness.scheduling.versions import versions
+from harness.scheduling.capacity import check_demands_fit
+from harness.scheduling.demand import RehearsedRuns, resource_demands, summarize_demands
+from harness.scheduling.head_liveness import HEAD_TIMEOUT_S, HeadMonitor, head_liveness_check
+from harness.scheduling.nodes import exclude_node, usable_nodes
+from harness.scheduling.ray_cluster import connect_and_check_nodes
+from harness.scheduling.versions import package_versions
 from harness.specs.base import subject_of
 from harness.tracking.attempt import reclaim
 from harness.tracking.garbage_collection import delete_features
@@ -42,32 +42,32 @@ if TYPE_CHECKING:  # importing these modules takes seconds, because they import 
 
 
 @dataclass(frozen=True)
-class Outcome:
+class DriverOutcome:
     """The runs that a sweep could not finish, and how many seconds it took to start Ray and to execute the runs."""
 
-    failed: tuple[Planned, ...]
-    skipped: tuple[Planned, ...]
+    failed: tuple[PlannedRun, ...]
+    skipped: tuple[PlannedRun, ...]
     reasons: dict[str, str]  # the reason of the last failure for each run that is not tried again, by its key
     start_s: float
     sweep_s: float
-    gpus: Gpus
+    gpus: ClusterGpus
 
 
 # seconds that a rehearsal waits for a process that does not answer; sweeps wait longer, because their runs are longer
-REHEARSED_SILENCE_S = 300.0
+REHEARSAL_RANK_TIMEOUT_S = 300.0
 # how many trials Tune may start at the same time; usually there are fewer, because the scheduler only suggests as many
 # runs as there is room for
-PENDING_TRIALS = 1000
-WRITERS = 16  # how many specs are written at the same time
+MAX_PENDING_TRIALS = 1000
+SPEC_WRITER_THREADS = 16  # how many specs are written at the same time
 
 
-def sweep(
+def execute_plan(
     plan: Plan,
     site: Site,
     say: Callable[[str], None],
-    rehearsed: Rehearsed | None = None,
+    rehearsed: RehearsedRuns | None = None,
     begun: set[str] | None = None,
-) -> Outcome:
+) -> DriverOutcome:
     """Execute every missing run of the plan to its end; if this process dies, the progress of the runs is kept.
 
     With `rehearsed`, the plan contains short versions of the full runs, and each short run uses as many GPUs as its
@@ -76,22 +76,22 @@ def sweep(
     Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the sweep to end.
     """
     started = time.monotonic()
-    check_imported(plan, site.runs)
-    with DriverShutdown() as shutdown, connected(site.ray_address) as nodes:
+    check_imported_encoders(plan, site.runs)
+    with DriverShutdown() as shutdown, connect_and_check_nodes(site.ray_address) as nodes:
         # These imports load the rest of Ray, which takes seconds, so they are postponed until Ray is needed.
-        from harness.scheduling.early_stopping import searches_of  # noqa: PLC0415
-        from harness.scheduling.placement_groups import AbandonedPlaces  # noqa: PLC0415
-        from harness.scheduling.retries import Attempts, Noting  # noqa: PLC0415
+        from harness.scheduling.early_stopping import make_early_stoppers  # noqa: PLC0415
+        from harness.scheduling.placement_groups import PlacementGroupCleanup  # noqa: PLC0415
+        from harness.scheduling.retries import FailureCallback, RetryCounter  # noqa: PLC0415
         from harness.scheduling.scheduler import Scheduler  # noqa: PLC0415
-        from harness.scheduling.watchdog import HangingRuns  # noqa: PLC0415
+        from harness.scheduling.watchdog import Watchdog  # noqa: PLC0415
 
-        gpus = gpus_of(nodes)
-        demand_of = rehearsed.demands(site, gpus) if rehearsed else demands(plan, site, gpus)
-        check_fits(nodes, demand_of.values())
-        if wide := choices(demand_of.values()):
+        gpus = summarize_gpus(nodes)
+        demand_of = rehearsed.demands(site, gpus) if rehearsed else resource_demands(plan, site, gpus)
+        check_demands_fit(nodes, demand_of.values())
+        if wide := summarize_demands(demand_of.values()):
             say(wide)
         _write_specs(plan, site.runs)
-        attempts = Attempts(site.runs, rehearsed is not None, say)
+        attempts = RetryCounter(site.runs, rehearsed is not None, say)
         sweep_started = time.monotonic()
         site.ray.mkdir(parents=True, exist_ok=True)
         with ExitStack() as held:
@@ -99,37 +99,37 @@ def sweep(
             stop = Path(scratch) / "stop"
             scheduler = Scheduler(
                 plan.missing,
-                _finished(plan),
-                partial(_status_of, site.runs),
+                _satisfied_dependencies(plan),
+                partial(_poll_status, site.runs),
                 demand_of,
-                partial(staying, stop),
+                partial(usable_nodes, stop),
                 attempts,
                 say,
                 partial(delete_features, site.runs, Path(scratch)),
             )
             scheduler.begun = set() if begun is None else begun
-            scheduler.searches = searches = searches_of(plan, site.runs, say) if rehearsed is None else []
+            scheduler.searches = searches = make_early_stoppers(plan, site.runs, say) if rehearsed is None else []
             write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
             held.callback(Heartbeat(Path(scratch)).stop)
             rungs = [search.lines for search in searches]
             held.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, rungs))
-            held.enter_context(HeadWatchdog(anchor(), partial(_headless, held)))
+            held.enter_context(HeadMonitor(head_liveness_check(), partial(_exit_without_head, held)))
             shutdown.let_runs_finish(stop, scheduler.close, say)
-            context = replace(_context(site), stop=str(stop), rehearsal=rehearsed is not None)
+            context = replace(_make_run_context(site), stop=str(stop), rehearsal=rehearsed is not None)
             if searches:  # their trainings are compared by this accuracy
                 context = replace(context, online_knn=True)
             if rehearsed:
-                context = replace(context, silent_rank_s=REHEARSED_SILENCE_S, checkpoint_seconds=0.0)
-            noting = Noting(attempts, scheduler.trial_started, partial(refuse, stop))
+                context = replace(context, silent_rank_s=REHEARSAL_RANK_TIMEOUT_S, checkpoint_seconds=0.0)
+            noting = FailureCallback(attempts, scheduler.trial_started, partial(exclude_node, stop))
             # Only Ray Train abandons places, and looking for them reads the reservations of all runs so far.
-            releasing = [AbandonedPlaces()] if any(demand.workers > 1 for demand in demand_of.values()) else []
-            _tune(scheduler, [noting, HangingRuns(site.runs, say), *releasing], context, scratch)
+            releasing = [PlacementGroupCleanup()] if any(demand.workers > 1 for demand in demand_of.values()) else []
+            _run_tuner(scheduler, [noting, Watchdog(site.runs, say), *releasing], context, scratch)
         ended = time.monotonic()
         shutdown.check()
     if not scheduler.complete:
         raise KeyboardInterrupt  # Tune returns without an error when it is interrupted
     reasons = {run.key: attempts.failure_reason(run.key) for run in scheduler.failed if attempts.spent(run.key)}
-    return Outcome(
+    return DriverOutcome(
         tuple(scheduler.failed),
         tuple(scheduler.skipped),
         reasons,
@@ -144,11 +144,11 @@ def _write_specs(plan: Plan, runs: Runs) -> None:
     # skip runs with an unreadable record, because their folders may belong to another user
     unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
     specs = [spec for key, spec in plan.specs.items() if key not in unreadable]
-    with ThreadPoolExecutor(WRITERS, thread_name_prefix="specs") as pool:
+    with ThreadPoolExecutor(SPEC_WRITER_THREADS, thread_name_prefix="specs") as pool:
         list(pool.map(partial(write_spec, runs), specs))
 
 
-def _tune(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, scratch: str) -> None:
+def _run_tuner(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, scratch: str) -> None:
     """Let Tune start a trial for each run that the scheduler suggests, until there are no more runs.
 
     A run with one worker is executed in the process of an earlier run with the same resources if such a process is
@@ -156,14 +156,16 @@ def _tune(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, 
     """
     from ray import tune  # noqa: PLC0415  # Ray has started by now
 
-    from harness.scheduling.scheduler import SuggestedOrder, reserved  # noqa: PLC0415  # Ray has started by now
+    from harness.scheduling.scheduler import InOrderTrialScheduler, trial_resources  # noqa: PLC0415  # Ray has started by now
 
     # By default, Tune starts one trial after the other, which takes half an hour for hundreds of GPUs.
-    os.environ.setdefault("TUNE_MAX_PENDING_TRIALS_PG", str(PENDING_TRIALS))
+    os.environ.setdefault("TUNE_MAX_PENDING_TRIALS_PG", str(MAX_PENDING_TRIALS))
     tune.Tuner(
-        tune.with_resources(partial(_trial, context=context, scratch=scratch), partial(reserved, stop=context.stop)),
+        tune.with_resources(
+            partial(_trainable, context=context, scratch=scratch), partial(trial_resources, stop=context.stop)
+        ),
         tune_config=tune.TuneConfig(
-            scheduler=SuggestedOrder(),
+            scheduler=InOrderTrialScheduler(),
             search_alg=scheduler,  # the scheduler checks which runs fit on the nodes, so Tune needs no other limit
             num_samples=-1,  # the scheduler says when there are no more runs
             reuse_actors=True,
@@ -180,23 +182,23 @@ def _tune(scheduler: Scheduler, callbacks: list[Callback], context: RunContext, 
     ).fit()
 
 
-def _trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
+def _trainable(config: dict[str, Any], context: RunContext, scratch: str) -> None:
     """Execute a trial. Only processes that execute trials import torch, so that the sweep starts seconds sooner."""
-    from harness.scheduling.trial import trial  # noqa: PLC0415  # imports torch
+    from harness.scheduling.trial import run_trial  # noqa: PLC0415  # imports torch
 
-    trial(config, context, scratch)
+    run_trial(config, context, scratch)
 
 
-def _headless(held: ExitStack) -> None:
+def _exit_without_head(held: ExitStack) -> None:
     """End this process when the head of Ray is lost, because calls to Ray in the main thread would never return."""
     with suppress(OSError):  # Ray Tune may still write to the temporary folder while it is being removed
         held.close()
-    gone = f"Ray's head, or the raylet of this machine, has not answered for {LOST_SECONDS:g} s"
+    gone = f"Ray's head, or the raylet of this machine, has not answered for {HEAD_TIMEOUT_S:g} s"
     print(f"harness: {gone}, so this sweep ends; {KEPT}", file=sys.stderr, flush=True)
     os._exit(1)
 
 
-def _context(site: Site) -> RunContext:
+def _make_run_context(site: Site) -> RunContext:
     return RunContext(
         runs=str(site.runs.path),
         data=str(site.data),
@@ -204,19 +206,19 @@ def _context(site: Site) -> RunContext:
         online_classifier=site.online_classifier,
         online_knn=site.online_knn,
         scratch=site.scratch,
-        versions=versions(),
+        versions=package_versions(),
     )
 
 
-def _status_of(runs: Runs, run: Planned) -> Status:
+def _poll_status(runs: Runs, run: PlannedRun) -> RunStatus:
     """Return the state of a run on disk; if storage does not answer, return `running`, so that it is checked again."""
     try:
-        return status(runs, run.key, run.spec, reclaim)
+        return read_status(runs, run.key, run.spec, reclaim)
     except OSError:
         return "running"
 
 
-def _finished(plan: Plan) -> set[str]:
+def _satisfied_dependencies(plan: Plan) -> set[str]:
     """Return the keys of finished runs, diverged candidates, and encoders that need no pretraining.
 
     A run can start as soon as the returned keys contain all runs and encoders on which it depends.
@@ -225,7 +227,7 @@ def _finished(plan: Plan) -> set[str]:
     return done | {key for key, subject in plan.subjects.items() if subject.kind != "pretrain"}
 
 
-def check_imported(plan: Plan, runs: Runs) -> None:
+def check_imported_encoders(plan: Plan, runs: Runs) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
         key = subject_of(run.spec) or ""

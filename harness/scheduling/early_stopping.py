@@ -28,17 +28,17 @@ from harness.config.sweeps import (
     sweep_names,
 )
 from harness.core.atomic_write import write_json
-from harness.planning.plan import Plan, Planned
-from harness.planning.progress import title
-from harness.scheduling.search_algorithms import measured
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.progress import run_title
+from harness.scheduling.search_algorithms import read_accuracies
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import STOPPED_EARLY, Runs
 
 # For each scheduler, the parts of a training after which it is compared; trainings measure their accuracy after every
 # tenth. In the first tenth, during the warm-up, the best learning rates are not the best yet.
-RUNGS = {"asha": (0.2, 0.6), "median": (0.2, 0.4, 0.6, 0.8), "none": ()}
-REDUCTION = 4  # with ASHA, the best of this many trainings continues at each rung, as by default in Ray Tune
-SAVE_SECONDS = 10.0  # how often the elapsed time of a search is saved
+RUNG_FRACTIONS = {"asha": (0.2, 0.6), "median": (0.2, 0.4, 0.6, 0.8), "none": ()}
+REDUCTION_FACTOR = 4  # with ASHA, the best of this many trainings continues at each rung, as by default in Ray Tune
+SAVE_INTERVAL_S = 10.0  # how often the elapsed time of a search is saved
 
 
 @dataclass(eq=False)
@@ -52,21 +52,23 @@ class _Training:
 
     trial_id: str
     updates: int
-    run: Planned | None
+    run: PlannedRun | None
     reached: list[tuple[int, float]] = field(default_factory=list)
     passed: int = 0
 
 
-def scheduler_of(search: Search) -> TrialScheduler:
+def make_tune_scheduler(search: Search) -> TrialScheduler:
     """Return the scheduler of Ray Tune that a search uses; for this scheduler, rung r is at the time REDUCTION ** r."""
     told: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
     if search.scheduler == "asha":
-        return AsyncHyperBandScheduler(**told, max_t=REDUCTION ** len(RUNGS["asha"]), reduction_factor=REDUCTION)
+        return AsyncHyperBandScheduler(
+            **told, max_t=REDUCTION_FACTOR ** len(RUNG_FRACTIONS["asha"]), reduction_factor=REDUCTION_FACTOR
+        )
     # the rule must not pause trainings itself, so it gets an infinite time between two pauses
     return MedianStoppingRule(**told, min_time_slice=math.inf) if search.scheduler == "median" else FIFOScheduler()
 
 
-class Rungs:
+class EarlyStopper:
     """Decides which trainings of one search continue.
 
     The schedulers of Ray Tune store nothing. When a search continues, they get all earlier accuracies again. Trainings
@@ -76,7 +78,7 @@ class Rungs:
     def __init__(self, name: str, search: Search, plan: Plan, runs: Runs, say: Callable[[str], None]) -> None:
         self._began = self._saved = time.monotonic()
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
-        self._parts, self._scheduler = RUNGS[search.scheduler], scheduler_of(search)
+        self._parts, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
         missing = {run.key: run for run in plan.missing}
         self._trainings = {
             member.subject_key: _Training(member.subject_key, int(spec.updates), missing.get(member.subject_key))
@@ -120,7 +122,7 @@ class Rungs:
         """Count the time until `now` on the monotonic clock; once the time is over, begin no more trainings."""
         hours = self._earlier_hours + (now - self._began) / 3600
         over = self._search.is_over(hours) and bool(self._unbegun)
-        if over or now - self._saved >= SAVE_SECONDS:
+        if over or now - self._saved >= SAVE_INTERVAL_S:
             self._saved = now
             with suppress(OSError):  # shared storage fails now and then, and the time is saved again soon
                 write_json(elapsed_file(self._name, self._profile), hours)
@@ -145,7 +147,7 @@ class Rungs:
         """Add the rungs that a training has reached, with the first accuracy from the rung's update on."""
         # if storage does not answer, the training continues to its next measurement, and is then read again
         with suppress(OSError, RecordError):
-            points = measured(self._runs, training.trial_id, self._search)
+            points = read_accuracies(self._runs, training.trial_id, self._search)
             for rung in range(len(training.reached), len(self._parts)):
                 training.reached += [point for point in points if point[0] >= self._update_of(training, rung)][:1]
 
@@ -164,12 +166,12 @@ class Rungs:
     def _compare(self, training: _Training, rung: int) -> None:
         key, (update, accuracy) = training.trial_id, training.reached[rung]
         self._judged[rung] += 1
-        result = {"time": REDUCTION**rung, "accuracy": accuracy}
+        result = {"time": REDUCTION_FACTOR**rung, "accuracy": accuracy}
         if self._scheduler.on_trial_result(None, training, result) != TrialScheduler.STOP:
             training.passed += 1
         elif training.run is not None and key in self._own:
             found = f"{self._search.metric} {accuracy:.1f}"
-            self._say(f"stopped early: {title(training.run)} at update {update} with {found}; others are better")
+            self._say(f"stopped early: {run_title(training.run)} at update {update} with {found}; others are better")
             with suppress(OSError):  # without this file, MLflow shows the run as running
                 (self._runs.folder(key) / STOPPED_EARLY).touch()
             self._stop({key: update})
@@ -183,8 +185,8 @@ class Rungs:
             write_json(stopped_file(self._name, self._profile), self._stopped)
 
 
-def searches_of(plan: Plan, runs: Runs, say: Callable[[str], None]) -> list[Rungs]:
+def make_early_stoppers(plan: Plan, runs: Runs, say: Callable[[str], None]) -> list[EarlyStopper]:
     """Return the rungs of each search in a plan."""
     names = sorted({table for run in plan.runs for table in run.tables}.intersection(sweep_names()))
     searches = {name: read_sweep(declaration(name))[0].search for name in names}
-    return [Rungs(name, search, plan, runs, say) for name, search in searches.items() if search is not None]
+    return [EarlyStopper(name, search, plan, runs, say) for name, search in searches.items() if search is not None]

@@ -7,22 +7,22 @@ from collections.abc import Mapping
 from ray.exceptions import RayError, RayTaskError
 from ray.train.v2._internal.exceptions import RayTrainError
 
-DIED = "its process died: killed, crashed, or out of memory"
-GLOO = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
+PROCESS_DIED_MESSAGE = "its process died: killed, crashed, or out of memory"
+GLOO_ERROR_MARKER = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
 
 
-class LostError(RuntimeError):
+class WorkerLostError(RuntimeError):
     """Raised if a worker has died or has never started; the run can continue on another node."""
 
 
-class UnplacedError(LostError):
+class PlacementError(WorkerLostError):
     """Raised when the workers did not get their CPUs and GPUs in time.
 
     An UnplacedError counts as a failed attempt only after the run has waited for CPUs and GPUs for an hour.
     """
 
 
-class UnsuitableError(UnplacedError):
+class UnsuitableNodeError(PlacementError):
     """Raised on a node that no run of the sweep can use; `node` is Ray's id of this node."""
 
     def __init__(self, problem: str, node: str = "") -> None:
@@ -30,33 +30,35 @@ class UnsuitableError(UnplacedError):
         self.node = node
 
 
-def is_loss(error: BaseException) -> bool:
+def is_worker_lost(error: BaseException) -> bool:
     """Return whether an error means that a process, node or connection was lost; otherwise the run itself failed."""
     if isinstance(error, RayTaskError):
-        return is_loss(error.cause)
-    if isinstance(error, RayError | RayTrainError | LostError):
+        return is_worker_lost(error.cause)
+    if isinstance(error, RayError | RayTrainError | WorkerLostError):
         return True
     from torch.distributed import DistError  # noqa: PLC0415  # a sweep without failures never imports torch
 
-    return isinstance(error, DistError) or (isinstance(error, RuntimeError) and GLOO in str(error))
+    return isinstance(error, DistError) or (isinstance(error, RuntimeError) and GLOO_ERROR_MARKER in str(error))
 
 
-def loss_among(failures: Mapping[int, BaseException]) -> str | None:
+def describe_lost_rank(failures: Mapping[int, BaseException]) -> str | None:
     """Name the lost process or connection that made all workers fail; return None if the run itself raised an error.
 
     If a process fails, all other processes of the run lose their connections to it. If a lost process and broken
     connections are reported, the lost process is therefore named as the cause.
     """
-    if not all(is_loss(error) for error in failures.values()):
+    if not all(is_worker_lost(error) for error in failures.values()):
         return None
     gone = {rank: error for rank, error in failures.items() if isinstance(error, RayError | RayTrainError)} or failures
     rank, error = min(gone.items())
-    words = in_words(error)
-    waited = ", or another rank did not answer in time" if words == DIED else ""  # NCCL ends ranks that wait too long
+    words = describe_lost_worker(error)
+    waited = (
+        ", or another rank did not answer in time" if words == PROCESS_DIED_MESSAGE else ""
+    )  # NCCL ends ranks that wait too long
     return f"rank {rank}: {words}{waited}"
 
 
-def in_words(error: BaseException) -> str:
+def describe_lost_worker(error: BaseException) -> str:
     """Summarise an error from Ray or torch in one line."""
     text = str(error)
     if "node has died" in text:
@@ -64,12 +66,12 @@ def in_words(error: BaseException) -> str:
     if "low on memory" in text:
         return "its node ran low on memory, and Ray killed it"
     if isinstance(error, RayError | RayTrainError):
-        return DIED
+        return PROCESS_DIED_MESSAGE
     if "Timed out" in text:
         return "another rank did not answer in time: it hung or was stopped"
-    return f"the connection to another rank broke: {last_line(error)}"
+    return f"the connection to another rank broke: {last_error_line(error)}"
 
 
-def last_line(error: BaseException) -> str:
+def last_error_line(error: BaseException) -> str:
     lines = str(error).strip().splitlines()
     return lines[-1] if lines else "no message"

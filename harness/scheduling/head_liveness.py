@@ -14,24 +14,24 @@ from collections.abc import Callable
 import ray
 from ray.exceptions import RayError
 
-from harness.scheduling.nodes import living
+from harness.scheduling.nodes import alive_nodes
 from harness.scheduling.ray_cluster import parse_address
 
-EVERY_SECONDS = 2.0
+POLL_INTERVAL_S = 2.0
 # seconds without an answer after which the head of Ray counts as lost; Ray itself waits longer
-LOST_SECONDS = 30.0
+HEAD_TIMEOUT_S = 30.0
 
 
-def answers(address: str) -> bool:
+def accepts_connections(address: str) -> bool:
     """Return whether a server accepts connections at the address `host:port`."""
     try:
-        socket.create_connection(parse_address(address), EVERY_SECONDS).close()
+        socket.create_connection(parse_address(address), POLL_INTERVAL_S).close()
     except OSError:
         return False
     return True
 
 
-class HeadWatchdog:
+class HeadMonitor:
     """Calls the function `lost` from a background thread once `there` has returned False for LOST_SECONDS."""
 
     def __init__(self, there: Callable[[], bool], lost: Callable[[], None]) -> None:
@@ -39,7 +39,7 @@ class HeadWatchdog:
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="head", daemon=True)
 
-    def __enter__(self) -> HeadWatchdog:
+    def __enter__(self) -> HeadMonitor:
         self._thread.start()
         return self
 
@@ -48,22 +48,22 @@ class HeadWatchdog:
 
     def _watch(self) -> None:
         answered = time.monotonic()
-        while not self._over.wait(EVERY_SECONDS):
+        while not self._over.wait(POLL_INTERVAL_S):
             if self._there():
                 answered = time.monotonic()
-            elif time.monotonic() - answered >= LOST_SECONDS:
+            elif time.monotonic() - answered >= HEAD_TIMEOUT_S:
                 self._lost()
                 return
 
 
-def anchor() -> Callable[[], bool]:
+def head_liveness_check() -> Callable[[], bool]:
     """Return a function that says whether the head of Ray and the node of this process are alive; runs need both."""
     here = ray.get_runtime_context()
     head, own = here.gcs_address, here.get_node_id()
 
     def there() -> bool:
         try:
-            return answers(head) and own in living()
+            return accepts_connections(head) and own in alive_nodes()
         except (RayError, RuntimeError):  # Ray's head process answered, but Ray failed afterwards
             return False
 

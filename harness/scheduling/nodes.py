@@ -10,17 +10,17 @@ import ray
 from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from harness.planning.gpus import GPU_MEMORY, gpus_seen, reported_resources
+from harness.planning.gpus import GPU_MEMORY_KEY, extra_gpu_resources, list_local_gpus
 
-ASK_SECONDS = 120.0  # seconds to wait for a node; a new node first has to unpack the code and start a process
+NODE_TIMEOUT_S = 120.0  # seconds to wait for a node; a new node first has to unpack the code and start a process
 
 
-def living() -> dict[str, dict[str, float]]:
+def alive_nodes() -> dict[str, dict[str, float]]:
     """Return the resources of each node that is alive, by Ray's id of the node, which no other node ever gets."""
     return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
 
 
-def leaving() -> set[str]:
+def draining_nodes() -> set[str]:
     """Return the ids of the nodes that will soon be shut down, because Ray was asked to drain them.
 
     Ray's autoscaler drains a node when it is idle, and cluster/ray/spot_notice.sh when EC2 takes it back;
@@ -29,7 +29,7 @@ def leaving() -> set[str]:
     return set(ray._private.state.state.get_draining_nodes())
 
 
-def refuse(stop: str | Path, node: str) -> None:
+def exclude_node(stop: str | Path, node: str) -> None:
     """Tell the sweep with the stop file `stop` not to use a node; unlike draining, this leaves the node to others."""
     folder = Path(f"{stop}-refused")
     with suppress(OSError):  # shared storage fails now and then; the next run on the node tries again
@@ -37,7 +37,7 @@ def refuse(stop: str | Path, node: str) -> None:
         (folder / node).touch()
 
 
-def refused(stop: str | Path) -> set[str]:
+def excluded_nodes(stop: str | Path) -> set[str]:
     """Return the ids of the nodes that the sweep with the stop file `stop` must not use."""
     try:
         return set(os.listdir(f"{stop}-refused"))
@@ -45,42 +45,42 @@ def refused(stop: str | Path) -> set[str]:
         return set()
 
 
-def suitable(stop: str) -> dict[str, str] | None:
+def node_label_selector(stop: str) -> dict[str, str] | None:
     """Return the label selector with which Ray places nothing on refused nodes; None if there are no such nodes."""
-    nodes = ",".join(sorted(refused(stop)))
+    nodes = ",".join(sorted(excluded_nodes(stop)))
     return {"ray.io/node-id": f"!in({nodes})"} if nodes else None
 
 
-def own_node() -> str:
+def current_node_id() -> str:
     """Return Ray's id of the node on which this process runs; empty if this process is not connected to Ray."""
     return str(ray.get_runtime_context().get_node_id()) if ray.is_initialized() else ""
 
 
-def resources(patience_s: float = ASK_SECONDS) -> list[dict[str, float]]:
+def node_resources(patience_s: float = NODE_TIMEOUT_S) -> list[dict[str, float]]:
     """Return the resources of each node that is alive, as Ray reports them, with additional facts about its GPUs."""
-    has = living()
-    ask = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(gpus_seen)
-    silent = [node for node, there in has.items() if there.get("GPU", 0) >= 1 and GPU_MEMORY not in there]
-    node_of = {ask.options(scheduling_strategy=on_node(node)).remote(): node for node in silent}
+    has = alive_nodes()
+    ask = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(list_local_gpus)
+    silent = [node for node, there in has.items() if there.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in there]
+    node_of = {ask.options(scheduling_strategy=pin_to_node(node)).remote(): node for node in silent}
     ready = ray.wait(list(node_of), num_returns=len(node_of), timeout=patience_s)[0] if node_of else []
     for answer in ready:
         with suppress(RayError):  # a node that cannot report its GPUs is still used; runs will show whether it works
-            has[node_of[answer]] |= reported_resources(ray.get(answer))
+            has[node_of[answer]] |= extra_gpu_resources(ray.get(answer))
     return list(has.values())
 
 
-def on_node(node: str) -> NodeAffinitySchedulingStrategy:
+def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
     return NodeAffinitySchedulingStrategy(node, soft=False)
 
 
-def staying(stop: Path) -> dict[str, dict[str, float]]:
+def usable_nodes(stop: Path) -> dict[str, dict[str, float]]:
     """Return the resources of each node that is alive and stays; ask the runs on all other living nodes to stop.
 
     Runs that are asked to stop save their progress, and continue on another node.
     """
-    gone = leaving()
+    gone = draining_nodes()
     for node in gone:
         with suppress(OSError):  # shared storage fails now and then, and this function is called again after seconds
             Path(f"{stop}-{node}").touch()
-    gone |= refused(stop)
-    return {node: resources for node, resources in living().items() if node not in gone}
+    gone |= excluded_nodes(stop)
+    return {node: resources for node, resources in alive_nodes().items() if node not in gone}

@@ -11,7 +11,7 @@ from ray.tune import Callback
 from ray.util.placement_group import PlacementGroup, remove_placement_group
 
 
-def release_abandoned() -> None:
+def release_abandoned_placement_groups() -> None:
     """Release the CPUs and GPUs that processes of this sweep had reserved before they died.
 
     Ray keeps such reservations (placement groups) until the sweep ends, and moves those of a lost node to the next free
@@ -27,7 +27,7 @@ def release_abandoned() -> None:
             remove_placement_group(PlacementGroup(ray.PlacementGroupID(group.placement_group_id)))
 
 
-class AbandonedPlaces(Callback):
+class PlacementGroupCleanup(Callback):
     """Regularly releases the places of runs that have died, so that their next attempts can use these places."""
 
     EVERY_SECONDS = 15.0
@@ -37,5 +37,5 @@ class AbandonedPlaces(Callback):
 
     def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
         if time.monotonic() - self._looked >= self.EVERY_SECONDS:
-            release_abandoned()
+            release_abandoned_placement_groups()
             self._looked = time.monotonic()

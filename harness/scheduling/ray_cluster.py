@@ -19,32 +19,32 @@ from harness.core.errors import ConfigError, first_line
 from harness.core.parallel_map import cores
 from harness.core.redaction import masked
 from harness.scheduling import RAY_ENVIRONMENT
-from harness.scheduling.nodes import resources
-from harness.scheduling.versions import check_alike
+from harness.scheduling.nodes import node_resources
+from harness.scheduling.versions import check_node_versions
 
-CONNECT_SECONDS = 5.0
+CONNECT_TIMEOUT_S = 5.0
 # GREETING is the first message of an HTTP/2 connection, with an empty SETTINGS frame.
 # A gRPC server answers with a SETTINGS frame of its own, whose fourth byte is the type of the frame.
-GREETING, SETTINGS_KIND = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0)), 4
-ATTEMPTS = 3
+HTTP2_PREFACE, HTTP2_SETTINGS_TYPE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0)), 4
+START_ATTEMPTS = 3
 OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
 
 
 @contextmanager
-def connected(address: str | None) -> Iterator[list[dict[str, float]]]:
+def connect_and_check_nodes(address: str | None) -> Iterator[list[dict[str, float]]]:
     """Connect to Ray for the duration of a `with` block, and yield the resources of each node.
 
     Without an address, a local Ray is started, and stopped at the end of the `with` block. The nodes of a cluster
     import the same code as this process. Raises ConfigError if a node has other package versions than this process.
     """
-    with joined(address):
+    with connect_to_ray(address):
         if address is not None and address != "local":
-            check_alike()
-        yield resources()
+            check_node_versions()
+        yield node_resources()
 
 
 @contextmanager
-def joined(address: str | None) -> Iterator[None]:
+def connect_to_ray(address: str | None) -> Iterator[None]:
     """Connect to Ray or start a local one, without comparing the package versions of the nodes."""
     # hide Tune's messages about failed runs, because the harness reports each failure in one line
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)
@@ -53,14 +53,16 @@ def joined(address: str | None) -> Iterator[None]:
     with ExitStack() as ending:
         if address is None or address == "local":
             place = os.environ.get("RAY_TMPDIR")  # Ray itself also keeps its temporary files in RAY_TMPDIR
-            _start(ending.enter_context(TemporaryDirectory(prefix="ray-", dir=place, ignore_cleanup_errors=True)))
+            _start_local_ray(
+                ending.enter_context(TemporaryDirectory(prefix="ray-", dir=place, ignore_cleanup_errors=True))
+            )
         else:
-            _connect(address)
+            _join_cluster(address)
         ending.callback(ray.shutdown)
         yield
 
 
-def _connect(address: str) -> None:
+def _join_cluster(address: str) -> None:
     _check_reachable(address)
     # a local Ray inherits the environment variables of this process, but the nodes of a cluster do not
     environment = {name: os.environ[name] for name in RAY_ENVIRONMENT}
@@ -69,18 +71,18 @@ def _connect(address: str) -> None:
             address=address,
             log_to_driver=False,
             logging_level="ERROR",
-            runtime_env={"env_vars": environment} | shipped(),
+            runtime_env={"env_vars": environment} | code_runtime_env(),
         )
     except (ConnectionError, RuntimeError, ValueError) as error:
         raise ConfigError(f"RAY_ADDRESS={masked(address)}: {first_line(error)}") from None
 
 
-def _start(folder: str) -> None:
+def _start_local_ray(folder: str) -> None:
     """Start a local Ray that keeps its sockets and logs in `folder`, which only the current user may enter.
 
     Try several times if necessary, because Ray may take more than the 30 s that it allows for its start.
     """
-    for attempt in range(ATTEMPTS):
+    for attempt in range(START_ATTEMPTS):
         try:
             # on Linux, Ray would otherwise accept connections from other machines too
             ray_constants.ENABLE_RAY_CLUSTER = False
@@ -99,8 +101,8 @@ def _start(folder: str) -> None:
             ray.shutdown()
             if "timed out during startup" not in str(error):  # Ray has no special exception for a timeout at its start
                 raise
-            if attempt == ATTEMPTS - 1:
-                problem = f"Ray did not start here in {ATTEMPTS} attempts of 30 s: the machine is too busy"
+            if attempt == START_ATTEMPTS - 1:
+                problem = f"Ray did not start here in {START_ATTEMPTS} attempts of 30 s: the machine is too busy"
                 raise ConfigError(problem, "run the same command again") from None
         finally:
             ray_constants.ENABLE_RAY_CLUSTER = True
@@ -118,10 +120,10 @@ def _check_reachable(address: str) -> None:
     except ValueError:
         raise ConfigError(f"RAY_ADDRESS={masked(address)}: must be host:port, auto or local") from None
     try:
-        with socket.create_connection(server, timeout=CONNECT_SECONDS) as connection:
+        with socket.create_connection(server, timeout=CONNECT_TIMEOUT_S) as connection:
             if os.environ.get("RAY_USE_TLS", "0") == "0":  # a server that uses TLS expects an encrypted message
-                connection.sendall(GREETING)
-                if connection.recv(4)[3:] != bytes((SETTINGS_KIND,)):
+                connection.sendall(HTTP2_PREFACE)
+                if connection.recv(4)[3:] != bytes((HTTP2_SETTINGS_TYPE,)):
                     raise OSError("another service answered")
     except OSError as error:
         remedy = "start Ray there, or unset RAY_ADDRESS to use a local one"
@@ -136,6 +138,6 @@ def parse_address(address: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-def shipped() -> dict[str, object]:
+def code_runtime_env() -> dict[str, object]:
     """Return the settings that make the nodes of a cluster import the code of this process."""
     return {"py_modules": [str(Path(harness.__file__).parent)]}

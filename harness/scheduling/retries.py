@@ -14,22 +14,31 @@ from typing import Any
 from ray import cloudpickle
 from ray.tune import Callback
 
-from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError, in_words, is_loss, last_line
+from harness.scheduling.failures import (
+    PlacementError,
+    UnsuitableNodeError,
+    WorkerLostError,
+    describe_lost_worker,
+    is_worker_lost,
+    last_error_line,
+)
 from harness.tracking.attempt import fail
 from harness.tracking.lease import read_owner
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import Runs
 
-OWN_RETRIES = 2  # a run that raises an error is tried again twice, from its last checkpoint
+ERROR_RETRIES = 2  # a run that raises an error is tried again twice, from its last checkpoint
 # Cloud providers often take nodes away, so only the workers that were lost since the run's last checkpoint count.
 # More than ten losses without a new checkpoint mean that the run crashes nodes, or the cluster is unreliable.
-LOST_RETRIES = 10
-UNPLACED_SECONDS = 3600.0  # if a run waits this long for free CPUs and GPUs, this counts as one lost worker
+LOST_WORKER_RETRIES = 10
+PLACEMENT_TIMEOUT_S = 3600.0  # if a run waits this long for free CPUs and GPUs, this counts as one lost worker
 
-WHERE = re.compile(r"\bip=([^,)\s]+)")  # finds the address of a node in Ray's message about an error in another process
+NODE_ADDRESS_PATTERN = re.compile(
+    r"\bip=([^,)\s]+)"
+)  # finds the address of a node in Ray's message about an error in another process
 
 
-class Attempts:
+class RetryCounter:
     """Counts the failed attempts of a sweep, and writes each of them to the file attempts.jsonl of its run.
 
     In a rehearsal, a run that raised an error is not retried, and a run whose worker was lost is retried once.
@@ -53,18 +62,18 @@ class Attempts:
 
     def note(self, key: str, error: BaseException) -> None:
         """Record that an attempt to execute the run `key` has ended with this error."""
-        cause = _cause(error)
-        if isinstance(cause, UnplacedError) and not self._unplaced_too_long(key, cause):
+        cause = _unwrap_cause(error)
+        if isinstance(cause, PlacementError) and not self._unplaced_too_long(key, cause):
             return
         self._unplaced_since.pop(key, None)  # if the run waits for CPUs and GPUs again, that time is measured from 0
-        lost = is_loss(cause)
+        lost = is_worker_lost(cause)
         reached = self._last_checkpoint(key)
         if lost and reached > self._reached.get(key, "") and not self._rehearsal:
             self._lost[key] = 0
         self._reached[key] = reached
         (self._lost if lost else self._own)[key] += 1
         self._made[key] += 1
-        self._what[key] = what = str(cause) if isinstance(cause, LostError) else self._words(key, cause, lost)
+        self._what[key] = what = str(cause) if isinstance(cause, WorkerLostError) else self._words(key, cause, lost)
         line = {
             "time_unix_s": time.time(),
             "node": self._node(key, error),
@@ -77,7 +86,7 @@ class Attempts:
 
     def spent(self, key: str) -> bool:
         """Return whether the run has used up its retries."""
-        own_retries, lost_retries = (0, 1) if self._rehearsal else (OWN_RETRIES, LOST_RETRIES)
+        own_retries, lost_retries = (0, 1) if self._rehearsal else (ERROR_RETRIES, LOST_WORKER_RETRIES)
         return self._own[key] > own_retries or self._lost[key] > lost_retries
 
     def failure_reason(self, key: str) -> str:
@@ -90,12 +99,12 @@ class Attempts:
         with suppress(OSError, RecordError):
             fail(self._runs, key, self.failure_reason(key))
 
-    def _unplaced_too_long(self, key: str, error: UnplacedError) -> bool:
+    def _unplaced_too_long(self, key: str, error: PlacementError) -> bool:
         """Return whether the run has waited UNPLACED_SECONDS for CPUs and GPUs; tell the user when the wait begins."""
         if key not in self._unplaced_since:
             self._unplaced_since[key] = self._clock()
             self._say(f"{self._runs.base(key)}: {error}; the run waits for a place")
-        return self._clock() - self._unplaced_since[key] >= UNPLACED_SECONDS
+        return self._clock() - self._unplaced_since[key] >= PLACEMENT_TIMEOUT_S
 
     def _last_checkpoint(self, key: str) -> str:
         """Return the name of the run's last checkpoint.
@@ -110,21 +119,21 @@ class Attempts:
 
     def _words(self, key: str, cause: BaseException, lost: bool) -> str:
         if lost:
-            return in_words(cause)
+            return describe_lost_worker(cause)
         with suppress(RecordError, OSError):
             record = self._runs.read(key)
             if record is not None and record.state == "failed" and record.error:
                 return record.error
-        return f"{type(cause).__name__}: {last_line(cause)}"
+        return f"{type(cause).__name__}: {last_error_line(cause)}"
 
     def _node(self, key: str, error: BaseException) -> str:
         """Return the host on which an attempt ran, according to the lease of its process or Ray's error message."""
         owner = read_owner(self._runs.folder(key))
-        failure_reason = WHERE.search(str(error))
+        failure_reason = NODE_ADDRESS_PATTERN.search(str(error))
         return owner.host if owner is not None else failure_reason[1] if failure_reason else "unknown"
 
 
-class Noting(Callback):
+class FailureCallback(Callback):
     """Passes errors of failed attempts from Ray Tune to `attempts`, and calls `started` when a trial starts.
 
     `refuse` is called with the id of each unsuitable node, which may have no access to the files of the sweep.
@@ -134,27 +143,27 @@ class Noting(Callback):
     An exception in `on_trial_error` would end the whole sweep, so this method must not pass on errors of the storage.
     """
 
-    def __init__(self, attempts: Attempts, started: Callable[[str], None], refuse: Callable[[str], None]) -> None:
+    def __init__(self, attempts: RetryCounter, started: Callable[[str], None], refuse: Callable[[str], None]) -> None:
         self._attempts, self._started, self._refuse = attempts, started, refuse
 
     def on_trial_start(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
         self._started(trial.trial_id)
 
     def on_trial_error(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
-        error = _error_of(trial)
-        if isinstance(cause := _cause(error), UnsuitableError):
+        error = _read_trial_error(trial)
+        if isinstance(cause := _unwrap_cause(error), UnsuitableNodeError):
             self._refuse(cause.node)
         self._attempts.note(trial.config["key"], error)
 
 
-def _cause(error: BaseException) -> BaseException:
+def _unwrap_cause(error: BaseException) -> BaseException:
     """Return the exception of another process that Ray has wrapped in `error`, or else `error` itself."""
     return getattr(error, "cause", None) or error
 
 
-def _error_of(trial: Any) -> BaseException:
+def _read_trial_error(trial: Any) -> BaseException:
     """Return the exception that ended an attempt, or a LostError with Tune's message if the process sent none."""
     if trial.pickled_error_file is not None:
         error: BaseException = cloudpickle.loads(Path(trial.pickled_error_file).read_bytes())
         return error
-    return LostError(Path(trial.error_file).read_text(encoding="utf-8").strip().splitlines()[-1])
+    return WorkerLostError(Path(trial.error_file).read_text(encoding="utf-8").strip().splitlines()[-1])

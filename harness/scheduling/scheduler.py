@@ -12,25 +12,25 @@ from ray.tune import PlacementGroupFactory
 from ray.tune.schedulers import FIFOScheduler
 from ray.tune.search import Searcher
 
-from harness.planning.plan import Planned, Status
-from harness.scheduling.capacity import Capacity, Resources, Slot
-from harness.scheduling.demand import Demand, describe_demand
-from harness.scheduling.nodes import suitable
-from harness.scheduling.retries import Attempts
+from harness.planning.plan import PlannedRun, RunStatus
+from harness.scheduling.capacity import ClusterCapacity, NodeResources, WorkerSlot
+from harness.scheduling.demand import ResourceDemand, describe_demand
+from harness.scheduling.nodes import node_label_selector
+from harness.scheduling.retries import RetryCounter
 from harness.specs.base import subject_of
 from harness.tracking.record import FINISHED
 
 if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
-    from harness.scheduling.early_stopping import Rungs
+    from harness.scheduling.early_stopping import EarlyStopper
 
-ELSEWHERE = "elsewhere"  # the result of an attempt if another sweep is working on the run
+RUNNING_ELSEWHERE = "elsewhere"  # the result of an attempt if another sweep is working on the run
 STOPPED = "stopped"  # the result of an attempt that was asked to stop
-LOOK_SECONDS = 2.0
-READ_AT_ONCE = 20  # how many runs of other sweeps are read from shared storage at a time
-NODES_SECONDS = 5.0
+STATUS_POLL_INTERVAL_S = 2.0
+RUNS_PER_POLL = 20  # how many runs of other sweeps are read from shared storage at a time
+NODE_POLL_INTERVAL_S = 5.0
 # the possible states of an unfinished run on which no process works
-DROPPED: tuple[Status, ...] = ("interrupted", "missing")
-DRIVER = {"memory": 2.0**20}  # a process that only starts the workers of a run reserves no CPU
+IDLE_STATUSES: tuple[RunStatus, ...] = ("interrupted", "missing")
+COORDINATOR_BUNDLE = {"memory": 2.0**20}  # a process that only starts the workers of a run reserves no CPU
 
 
 class Scheduler(Searcher):
@@ -51,12 +51,12 @@ class Scheduler(Searcher):
 
     def __init__(
         self,
-        missing: tuple[Planned, ...],
+        missing: tuple[PlannedRun, ...],
         finished: set[str],
-        look: Callable[[Planned], Status],
-        demands: Mapping[str, Demand],
-        living: Callable[[], Mapping[str, Resources]],
-        attempts: Attempts,
+        look: Callable[[PlannedRun], RunStatus],
+        demands: Mapping[str, ResourceDemand],
+        living: Callable[[], Mapping[str, NodeResources]],
+        attempts: RetryCounter,
         say: Callable[[str], None],
         unneeded: Callable[[str], None] = lambda _: None,
     ) -> None:
@@ -73,26 +73,26 @@ class Scheduler(Searcher):
         """
         super().__init__(metric=None, mode=None)
         self._look, self._living, self._attempts, self._say = look, living, attempts, say
-        self._demands, self._capacity = demands, Capacity(living())
-        self._unplaceable: set[Demand] = set()
+        self._demands, self._capacity = demands, ClusterCapacity(living())
+        self._unplaceable: set[ResourceDemand] = set()
         self._followed = time.monotonic()
         self._unneeded, self._dependents = unneeded, Counter(key for run in missing for key in run.spec.needs)
         self._features = {run.key: run.spec.features for run in missing}
-        self._along: dict[str, list[Planned]] = {}
-        self._slots: dict[str, tuple[Slot, ...]] = {}
-        self._unbegun: dict[str, Planned] = {}
+        self._along: dict[str, list[PlannedRun]] = {}
+        self._slots: dict[str, tuple[WorkerSlot, ...]] = {}
+        self._unbegun: dict[str, PlannedRun] = {}
         self._watched = 0.0
-        self._elsewhere: list[tuple[Planned, tuple[Status, ...]]] = []
+        self._elsewhere: list[tuple[PlannedRun, tuple[RunStatus, ...]]] = []
         self._looked = 0.0
         self._waiting = list(missing)
         self._finished = set(finished)
-        self._running: dict[str, Planned] = {}
+        self._running: dict[str, PlannedRun] = {}
         self._closed = False
         self.begun: set[str] = set()
-        self.searches: Sequence[Rungs] = ()
+        self.searches: Sequence[EarlyStopper] = ()
         self.dropped: set[str] = set()
-        self.failed: list[Planned] = []
-        self.skipped: list[Planned] = []
+        self.failed: list[PlannedRun] = []
+        self.skipped: list[PlannedRun] = []
 
     def close(self) -> None:
         """Suggest no more runs to Ray Tune."""
@@ -133,7 +133,7 @@ class Scheduler(Searcher):
                 self._waiting.remove(run)
                 self.dropped |= {run.key, *self._drop_evaluations(run.key)}
 
-    def _begin(self, trial_id: str, run: Planned) -> dict[str, Any] | None:
+    def _begin(self, trial_id: str, run: PlannedRun) -> dict[str, Any] | None:
         demand = self._demands[run.key]
         slots = self._capacity.take(demand) if self._all_else_begun(demand) else None
         if slots is None:
@@ -161,11 +161,11 @@ class Scheduler(Searcher):
         if run is not None and self._demands[run.key].workers == 1:
             del self._unbegun[trial_id]
 
-    def _all_else_begun(self, demand: Demand) -> bool:
+    def _all_else_begun(self, demand: ResourceDemand) -> bool:
         """Return whether all suggested runs that need other resources than this run have started."""
         if all(self._demands[run.key] == demand for run in self._unbegun.values()):
             return True
-        if time.monotonic() - self._watched >= LOOK_SECONDS:
+        if time.monotonic() - self._watched >= STATUS_POLL_INTERVAL_S:
             self._watched = time.monotonic()
             begun = ("running", *FINISHED)
             self._unbegun = {trial: run for trial, run in self._unbegun.items() if self._look(run) not in begun}
@@ -173,7 +173,7 @@ class Scheduler(Searcher):
 
     def _follow_nodes(self) -> None:
         """Find out which nodes are alive; runs for which no node is large enough wait for a new node."""
-        if time.monotonic() - self._followed < NODES_SECONDS:
+        if time.monotonic() - self._followed < NODE_POLL_INTERVAL_S:
             return
         self._followed = time.monotonic()
         living = self._living()
@@ -196,19 +196,19 @@ class Scheduler(Searcher):
         self._capacity.give(self._slots.pop(trial_id))
         state = None if error or result is None else result.get("state")
         if state is None:  # the attempt failed; the run can be tried again once the lease of the attempt has expired
-            self._elsewhere.append((run, (*DROPPED, "failed")))
+            self._elsewhere.append((run, (*IDLE_STATUSES, "failed")))
             self._looked = 0.0
         elif state == STOPPED and self.searches:  # a training that has passed its rung continues at once
-            self._look_at(run, DROPPED)
-        elif state in (ELSEWHERE, STOPPED):
-            self._elsewhere.append((run, DROPPED))
+            self._look_at(run, IDLE_STATUSES)
+        elif state in (RUNNING_ELSEWHERE, STOPPED):
+            self._elsewhere.append((run, IDLE_STATUSES))
         else:
             self._ended(run, str(state))
         for other in self._along.pop(trial_id):
             # a run that failed in an earlier sweep is tried again
-            self._look_at(other, again=(*DROPPED, "failed"))
+            self._look_at(other, again=(*IDLE_STATUSES, "failed"))
 
-    def _ended(self, run: Planned, state: str) -> None:
+    def _ended(self, run: PlannedRun, state: str) -> None:
         for search in self.searches:
             search.returned(run.key, ended=True)
         if state not in FINISHED:
@@ -231,14 +231,14 @@ class Scheduler(Searcher):
 
     def _look_elsewhere(self) -> None:
         """Check the runs on which other sweeps work: record those that have ended, and continue abandoned ones."""
-        if not self._elsewhere or time.monotonic() - self._looked < LOOK_SECONDS:
+        if not self._elsewhere or time.monotonic() - self._looked < STATUS_POLL_INTERVAL_S:
             return
         self._looked = time.monotonic()
-        elsewhere, self._elsewhere = self._elsewhere[:READ_AT_ONCE], self._elsewhere[READ_AT_ONCE:]
+        elsewhere, self._elsewhere = self._elsewhere[:RUNS_PER_POLL], self._elsewhere[RUNS_PER_POLL:]
         for run, again in elsewhere:
             self._look_at(run, again)
 
-    def _look_at(self, run: Planned, again: tuple[Status, ...]) -> None:
+    def _look_at(self, run: PlannedRun, again: tuple[RunStatus, ...]) -> None:
         """Check a run that another sweep may execute; queue it if its state is in `again` and retries are left."""
         state = self._look(run)
         if state == "running":
@@ -260,7 +260,7 @@ class Scheduler(Searcher):
         """Do nothing, because `save` stores nothing."""
 
 
-class SuggestedOrder(FIFOScheduler):
+class InOrderTrialScheduler(FIFOScheduler):
     """Starts trials in the order in which they were suggested.
 
     When a trial finishes, Tune's own FIFO scheduler gives its process to the oldest trial that has not begun. Tune then
@@ -272,9 +272,9 @@ class SuggestedOrder(FIFOScheduler):
         """Return None, so that Tune starts the new trials itself, in the processes of finished trials if possible."""
 
 
-def reserved(config: dict[str, Any], stop: str = "") -> PlacementGroupFactory:
+def trial_resources(config: dict[str, Any], stop: str = "") -> PlacementGroupFactory:
     """Return the resources that Tune reserves for a trial of the sweep with the stop file `stop`."""
-    demand = Demand(**config["demand"])
-    bundle = DRIVER if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
-    selector = suitable(stop)
+    demand = ResourceDemand(**config["demand"])
+    bundle = COORDINATOR_BUNDLE if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
+    selector = node_label_selector(stop)
     return PlacementGroupFactory([bundle], bundle_label_selector=[selector] if selector else None)

@@ -15,30 +15,30 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import Runs
 
 # Optuna proposes this many combinations at a time, and gets their results before it proposes the next ones
-AT_ONCE = 8
-DRAWS = 100  # how many times a combination is drawn again if it has been tried already
+OPTUNA_PROPOSALS_PER_ROUND = 8
+MAX_DRAWS = 100  # how many times a combination is drawn again if it has been tried already
 # a combination of values, and the score of its training; None without a score
-Tried = tuple[Mapping[str, Any], float | None]
+ScoredCombination = tuple[Mapping[str, Any], float | None]
 
 
-def measured(runs: Runs, key: str, search: Search) -> list[tuple[int, float]]:
+def read_accuracies(runs: Runs, key: str, search: Search) -> list[tuple[int, float]]:
     """Return the accuracies that a training of a search has reported so far, each after its number of updates."""
     name, points = RUNG_METRICS[search.metric], MetricLog(runs.folder(key) / "spool.jsonl").read()
     return [(point.step, point.metrics[name]) for point in points if name in point.metrics]
 
 
-def next_combinations(search: Search, tried: Sequence[Tried], count: int) -> list[dict[str, Any]]:
+def next_combinations(search: Search, tried: Sequence[ScoredCombination], count: int) -> list[dict[str, Any]]:
     """Return at most `count` combinations that a search tries next; none if it has tried all that there are.
 
     `tried` contains all earlier combinations in order. The same arguments
     always give the same combinations, and with a larger `count`, a search draws the same ones first.
     """
     if search.algorithm == "optuna":
-        count = min(count, AT_ONCE)
+        count = min(count, OPTUNA_PROPOSALS_PER_ROUND)
     known, found = [dict(values) for values, _ in tried], list[dict[str, Any]]()
-    draws = _draws(search, tried) if count > 0 else iter(())
+    draws = _draw_combinations(search, tried) if count > 0 else iter(())
     while len(found) < count:
-        new = next((one for one in itertools.islice(draws, DRAWS) if one not in known), None)
+        new = next((one for one in itertools.islice(draws, MAX_DRAWS) if one not in known), None)
         if new is None:
             break
         known.append(new)
@@ -46,24 +46,28 @@ def next_combinations(search: Search, tried: Sequence[Tried], count: int) -> lis
     return found
 
 
-def _draws(search: Search, tried: Sequence[Tried]) -> Iterator[dict[str, Any]]:
+def _draw_combinations(search: Search, tried: Sequence[ScoredCombination]) -> Iterator[dict[str, Any]]:
     """Yield combinations without end, which may contain repetitions."""
     from ray import tune  # noqa: PLC0415  # takes seconds
 
     ranges = space(search.over)
-    domains = {setting: _domain(tune, one) for setting, one in ranges.items()}
+    domains = {setting: _tune_domain(tune, one) for setting, one in ranges.items()}
     if search.algorithm == "random":
         state = np.random.RandomState(len(tried))
         while True:
-            yield _values(ranges, {setting: domain.sample(random_state=state) for setting, domain in domains.items()})
-    optuna = _optuna(ranges, domains, [(values, score) for values, score in tried if score is not None], len(tried))
+            yield _to_setting_values(
+                ranges, {setting: domain.sample(random_state=state) for setting, domain in domains.items()}
+            )
+    optuna = _make_optuna_search(
+        ranges, domains, [(values, score) for values, score in tried if score is not None], len(tried)
+    )
     number = 0
     while True:
-        yield _values(ranges, optuna.suggest(str(number)))
+        yield _to_setting_values(ranges, optuna.suggest(str(number)))
         number += 1
 
 
-def _domain(tune: Any, one: Range | list[Any]) -> Any:
+def _tune_domain(tune: Any, one: Range | list[Any]) -> Any:
     """Return a range as Ray Tune describes it."""
     if isinstance(one, list):
         return tune.choice(one)
@@ -72,14 +76,14 @@ def _domain(tune: Any, one: Range | list[Any]) -> Any:
     return (tune.loguniform if one.form == "log" else tune.uniform)(one.low, one.high)
 
 
-def _values(ranges: Mapping[str, Range | list[Any]], drawn: Mapping[str, Any]) -> dict[str, Any]:
+def _to_setting_values(ranges: Mapping[str, Range | list[Any]], drawn: Mapping[str, Any]) -> dict[str, Any]:
     return {
         setting: one.value(float(drawn[setting])) if isinstance(one, Range) else drawn[setting]
         for setting, one in ranges.items()
     }
 
 
-def _optuna(
+def _make_optuna_search(
     ranges: Mapping[str, Range | list[Any]],
     domains: Mapping[str, Any],
     scored: Sequence[tuple[Mapping[str, Any], float]],

@@ -18,49 +18,59 @@ from ray.train.v2.api.exceptions import TrainingFailedError
 
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.scheduling.demand import Demand
-from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError, is_loss, loss_among
-from harness.scheduling.nodes import own_node, suitable
-from harness.scheduling.scheduler import ELSEWHERE, STOPPED
-from harness.scheduling.versions import SAME_VERSIONS, differences, versions
+from harness.scheduling.demand import ResourceDemand
+from harness.scheduling.failures import (
+    PlacementError,
+    UnsuitableNodeError,
+    WorkerLostError,
+    describe_lost_rank,
+    is_worker_lost,
+)
+from harness.scheduling.nodes import current_node_id, node_label_selector
+from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED
+from harness.scheduling.versions import VERSIONS_REMEDY, describe_version_mismatch, package_versions
 from harness.tracking.attempt import BusyError, fail
 from harness.tracking.runs_folder import Runs
 from harness.training.loop import Stopped
 
 
-def trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
+def run_trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
     """Make one attempt to execute a run, and report the run's state to Ray Tune.
 
     Each attempt starts from the last checkpoint of the run, if there is one.
     """
-    demand = Demand(**config["demand"])
-    context = _on_this_node(replace(context, recomputes=demand.recomputes, rung_update=config["rung_update"]))
-    state = _together(config, context, demand, scratch) if demand.workers > 1 else _alone(config, context, demand)
+    demand = ResourceDemand(**config["demand"])
+    context = _bind_to_node(replace(context, recomputes=demand.recomputes, rung_update=config["rung_update"]))
+    state = (
+        _run_with_ray_train(config, context, demand, scratch)
+        if demand.workers > 1
+        else _run_single_worker(config, context, demand)
+    )
     tune.report({"state": state})
 
 
-def _on_this_node(context: RunContext) -> RunContext:
+def _bind_to_node(context: RunContext) -> RunContext:
     """Add the id of this node to the context; raise UnplacedError if the node is not suitable.
 
     The sweep has compared the versions of all nodes when it started, but nodes may have joined the cluster since then.
     Tune ends a process that raises an error, and does not use it for further runs.
     """
-    node = own_node()
+    node = current_node_id()
     if context.stop and os.path.exists(f"{context.stop}-{node}"):
-        raise UnplacedError("its node will soon be shut down")
-    if differing := differences(versions(), context.versions):
-        raise UnsuitableError(f"node {socket.gethostname()} has {differing}; {SAME_VERSIONS}", node)
+        raise PlacementError("its node will soon be shut down")
+    if differing := describe_version_mismatch(package_versions(), context.versions):
+        raise UnsuitableNodeError(f"node {socket.gethostname()} has {differing}; {VERSIONS_REMEDY}", node)
     # the folder of the stop file is in HARNESS_HOME, and only this sweep has made it
     for folder in (Path(context.stop).parent, Path(context.data)) if context.stop else ():
         try:
             folder.stat()
         except FileNotFoundError:  # other errors of shared storage usually pass
             remedy = "mount HARNESS_HOME and HARNESS_DATA at the same paths on all nodes"
-            raise UnsuitableError(f"node {socket.gethostname()} has no folder {folder}; {remedy}", node) from None
+            raise UnsuitableNodeError(f"node {socket.gethostname()} has no folder {folder}; {remedy}", node) from None
     return replace(context, node=node)
 
 
-def _alone(config: dict[str, Any], context: RunContext, demand: Demand) -> str:
+def _run_single_worker(config: dict[str, Any], context: RunContext, demand: ResourceDemand) -> str:
     """Execute the run in this process, which Ray Tune may reuse for the next run that needs the same resources.
 
     On a GPU, the run uses the first device that torch finds, which is the device that Ray has assigned.
@@ -68,24 +78,24 @@ def _alone(config: dict[str, Any], context: RunContext, demand: Demand) -> str:
     on_gpu = demand.gpu > 0 and torch.cuda.is_available()
     try:
         device = "cuda:0" if on_gpu else "cpu"
-        return _attempt(config, replace(context, threads=demand.cpus, device=device, gpu_share=demand.gpu))
+        return _attempt_run(config, replace(context, threads=demand.cpus, device=device, gpu_share=demand.gpu))
     finally:
         if on_gpu:  # torch would otherwise keep GPU memory that other runs need
             gc.collect()
             torch.cuda.empty_cache()
 
 
-def _attempt(config: dict[str, Any], context: RunContext) -> str:
+def _attempt_run(config: dict[str, Any], context: RunContext) -> str:
     """Execute the run and return its final state, ELSEWHERE if another process executes it, or STOPPED after a stop."""
     try:
         return execute(config["key"], context, config["companions"]).state
     except BusyError:
-        return ELSEWHERE
+        return RUNNING_ELSEWHERE
     except Stopped:
         return STOPPED
 
 
-def _together(config: dict[str, Any], context: RunContext, demand: Demand, scratch: str) -> str:
+def _run_with_ray_train(config: dict[str, Any], context: RunContext, demand: ResourceDemand, scratch: str) -> str:
     """Execute the run in several processes; Ray Train does not repeat failed attempts, because the scheduler does."""
     trainer = ray.train.torch.TorchTrainer(
         _train_worker,
@@ -98,7 +108,7 @@ def _together(config: dict[str, Any], context: RunContext, demand: Demand, scrat
             use_gpu=demand.gpu > 0,
             resources_per_worker={"CPU": demand.cpus} | ({"GPU": demand.gpu} if demand.gpu else {}),
             placement_strategy="STRICT_PACK" if config["one_node"] else "PACK",
-            label_selector=suitable(context.stop),
+            label_selector=node_label_selector(context.stop),
         ),
         run_config=ray.train.RunConfig(
             name=f"train-{tune.get_context().get_trial_id()}",
@@ -109,26 +119,26 @@ def _together(config: dict[str, Any], context: RunContext, demand: Demand, scrat
     try:
         state: str = trainer.fit().return_value
     except TrainingFailedError as error:
-        state = _fallen(error, config["key"], context)
+        state = _interpret_train_failure(error, config["key"], context)
     return state
 
 
-def _fallen(error: TrainingFailedError, key: str, context: RunContext) -> str:
+def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunContext) -> str:
     """Return STOPPED if the run was stopped, or ELSEWHERE if another sweep executes it; otherwise raise the error."""
     failures = getattr(error, "worker_failures", None) or {0: getattr(error, "controller_failure", error)}
     for failure in failures.values():
         if isinstance(failure, Stopped):
             return STOPPED
         if isinstance(failure, BusyError):
-            return ELSEWHERE
-        if isinstance(failure, UnplacedError):
+            return RUNNING_ELSEWHERE
+        if isinstance(failure, PlacementError):
             raise failure
         if isinstance(failure, WorkerGroupStartupTimeoutError):
-            raise UnplacedError("there are not enough free CPUs and GPUs for its workers") from None
-    lost = loss_among(failures)
+            raise PlacementError("there are not enough free CPUs and GPUs for its workers") from None
+    lost = describe_lost_rank(failures)
     if lost is not None:
-        raise LostError(lost) from None
-    own = next(failure for failure in failures.values() if not is_loss(failure))
+        raise WorkerLostError(lost) from None
+    own = next(failure for failure in failures.values() if not is_worker_lost(failure))
     # If the first process did not raise an error itself, no error has been recorded yet.
     fail(Runs(Path(context.runs)), key, f"{type(own).__name__}: {own}".strip().splitlines()[-1])
     raise error
@@ -137,4 +147,4 @@ def _fallen(error: TrainingFailedError, key: str, context: RunContext) -> str:
 def _train_worker(config: dict[str, Any]) -> str:
     """Execute a run together with other processes; an error in the first process ends the others too."""
     context = replace(RunContext(**config["context"]), device=str(ray.train.torch.get_device()))
-    return execute(config["key"], _on_this_node(context), config["companions"]).state
+    return execute(config["key"], _bind_to_node(context), config["companions"]).state

@@ -10,62 +10,62 @@ import ray
 from ray.exceptions import GetTimeoutError, RayError, RayTaskError
 
 from harness.core.errors import ConfigError
-from harness.scheduling.nodes import ASK_SECONDS, living, on_node
+from harness.scheduling.nodes import NODE_TIMEOUT_S, alive_nodes, pin_to_node
 
 # The versions of these packages affect results, or must be equal on all nodes so that the nodes can communicate.
 # FFCV is not in the list, because nodes without FFCV create the same views with torchvision.
-PACKAGES = ("torch", "torchvision", "numpy", "scipy", "scikit-learn", "safetensors", "ray")
-SAME_VERSIONS = "install the same requirements.lock on all nodes, or share one .venv"
-DEATH_SECONDS = 30.0  # seconds until Ray notices that a node was killed
+CHECKED_PACKAGES = ("torch", "torchvision", "numpy", "scipy", "scikit-learn", "safetensors", "ray")
+VERSIONS_REMEDY = "install the same requirements.lock on all nodes, or share one .venv"
+DEATH_DETECTION_S = 30.0  # seconds until Ray notices that a node was killed
 
 
-def versions() -> dict[str, str]:
+def package_versions() -> dict[str, str]:
     """Return the versions of Python and of the packages in PACKAGES that this process uses."""
-    return {"Python": platform.python_version()} | {name: _version(name) for name in PACKAGES}
+    return {"Python": platform.python_version()} | {name: _installed_version(name) for name in CHECKED_PACKAGES}
 
 
-def differences(found: dict[str, str], expected: dict[str, str]) -> str:
+def describe_version_mismatch(found: dict[str, str], expected: dict[str, str]) -> str:
     """Describe how the versions on a node differ from the expected versions; return an empty text if they are equal."""
     return " and ".join(
         f"{name} {found[name]} instead of {one}" for name, one in expected.items() if found[name] != one
     )
 
 
-def check_alike() -> None:
+def check_node_versions() -> None:
     """Raise ConfigError if a node has other package versions than this process, or if it cannot import the code."""
-    ask = ray.remote(num_cpus=0)(versions)
+    ask = ray.remote(num_cpus=0)(package_versions)
     nodes = [node for node in ray.nodes() if node["Alive"]]
-    answers = [ask.options(scheduling_strategy=on_node(node["NodeID"])).remote() for node in nodes]
+    answers = [ask.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote() for node in nodes]
     for node, answer in zip(nodes, answers, strict=True):
         name = node["NodeManagerHostname"]
         try:
-            differing = differences(ray.get(answer, timeout=ASK_SECONDS), versions())
+            differing = describe_version_mismatch(ray.get(answer, timeout=NODE_TIMEOUT_S), package_versions())
         except GetTimeoutError:
             remedy = "remove this node from the cluster, or restart it"
-            raise ConfigError(f"node {name} did not answer within {ASK_SECONDS:g} s", remedy) from None
+            raise ConfigError(f"node {name} did not answer within {NODE_TIMEOUT_S:g} s", remedy) from None
         except RayError as error:
-            if not isinstance(error, RayTaskError) and _dies(node["NodeID"]):
+            if not isinstance(error, RayTaskError) and _wait_for_node_death(node["NodeID"]):
                 continue
             reason = str(error).strip().splitlines()[-1]
             raise ConfigError(f"node {name} cannot run the harness ({reason})", "set it up like this machine") from None
         if differing:
-            raise ConfigError(f"node {name} has {differing}", SAME_VERSIONS)
+            raise ConfigError(f"node {name} has {differing}", VERSIONS_REMEDY)
 
 
-def _dies(node: str) -> bool:
+def _wait_for_node_death(node: str) -> bool:
     """Return whether a node has failed.
 
     Wait up to DEATH_SECONDS, because Ray lists killed nodes as alive for a while.
     """
-    ends = time.monotonic() + DEATH_SECONDS
-    while node in living():
+    ends = time.monotonic() + DEATH_DETECTION_S
+    while node in alive_nodes():
         if time.monotonic() > ends:
             return False
         time.sleep(1)
     return True
 
 
-def _version(package: str) -> str:
+def _installed_version(package: str) -> str:
     try:
         return version(package)
     except PackageNotFoundError:

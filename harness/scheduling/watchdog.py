@@ -14,18 +14,18 @@ from ray.tune import Callback
 
 from harness.core.units import format_duration
 from harness.execution.run_observer import read_progress
-from harness.planning.progress import patience_s
-from harness.scheduling.nodes import on_node
+from harness.planning.progress import stall_timeout_s
+from harness.scheduling.nodes import pin_to_node
 from harness.tracking.lease import Owner, last_beat, read_owner
 from harness.tracking.runs_folder import Runs
 
-LOOK_SECONDS = 60.0
+POLL_INTERVAL_S = 60.0
 # Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.
-RUNS_PER_LOOK = 120
-# The live view reports a run after `patience_s` seconds without an update. After HANGING times as many seconds, the
+RUNS_PER_POLL = 120
+# The live view reports a run after `stall_timeout_s` seconds without an update. After HANGING times as many seconds, the
 # process of the run is ended.
-HANGING = 4
-FROZEN_SECONDS = 900.0  # a process is ended if it does not renew its lease for this long
+STALL_TIMEOUT_FACTOR = 4
+HEARTBEAT_TIMEOUT_S = 900.0  # a process is ended if it does not renew its lease for this long
 
 
 def kill_process(owner: Owner) -> None:
@@ -33,10 +33,10 @@ def kill_process(owner: Owner) -> None:
     kill = ray.remote(num_cpus=0)(Owner.kill)
     for node in ray.nodes():
         if node["Alive"] and node["NodeManagerHostname"] == owner.host:
-            kill.options(scheduling_strategy=on_node(node["NodeID"])).remote(owner)
+            kill.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote(owner)
 
 
-class HangingRuns(Callback):
+class Watchdog(Callback):
     """Ends the process of each run that makes no more updates, for example because the process is frozen.
 
     Ray then reports that the process has died, and the run is tried again like every run that has lost its worker. A
@@ -53,7 +53,7 @@ class HangingRuns(Callback):
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
-        self._looked, self._every_s = -math.inf, LOOK_SECONDS
+        self._looked, self._every_s = -math.inf, POLL_INTERVAL_S
         # for each attempt: its number of updates, and for how many seconds this number has not changed
         self._seen: dict[Path, tuple[int, float]] = {}
         # for each attempt: the last renewal of its lease, and for how many seconds there was no other
@@ -74,14 +74,14 @@ class HangingRuns(Callback):
                 if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
                     self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
                     self._kill(owner)
-        self._every_s = LOOK_SECONDS * max(1.0, len(running) / RUNS_PER_LOOK)
+        self._every_s = POLL_INTERVAL_S * max(1.0, len(running) / RUNS_PER_POLL)
 
     def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
         """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
         beat = last_beat(folder)
         last, silent_s = before.get(folder, (None, 0.0))
         silent_s = silent_s + self._every_s if beat == last else 0.0
-        if silent_s >= FROZEN_SECONDS:
+        if silent_s >= HEARTBEAT_TIMEOUT_S:
             return f"no sign of life for {format_duration(silent_s)}"
         self._beats[folder] = beat, silent_s
         return None
@@ -93,7 +93,7 @@ class HangingRuns(Callback):
             return None
         done, still_s = before.get(folder, (seen.done, -math.inf))
         still_s = still_s + self._every_s if done == seen.done else 0.0
-        if still_s > HANGING * patience_s(seen):
+        if still_s > STALL_TIMEOUT_FACTOR * stall_timeout_s(seen):
             return f"no update for {format_duration(still_s)}"
         self._seen[folder] = seen.done, still_s
         return None

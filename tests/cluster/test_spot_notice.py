@@ -61,12 +61,12 @@ def test_only_a_notice_drains_the_node(answers: list[int]) -> None:
 def test_a_sweep_sees_that_the_node_leaves() -> None:
     """Check with a real Ray that the script drains the node on which it runs."""
     ray = pytest.importorskip("ray")
-    from harness.scheduling.nodes import leaving, own_node  # noqa: PLC0415  # imports Ray
-    from harness.scheduling.ray_cluster import joined  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.nodes import current_node_id, draining_nodes  # noqa: PLC0415  # imports Ray
+    from harness.scheduling.ray_cluster import connect_to_ray  # noqa: PLC0415  # imports Ray
 
-    with joined(None):
+    with connect_to_ray(None):
         assert ray.util.placement_group([{"CPU": 1}]).wait(60)  # Ray would end an idle node at once
         address = {"RAY_ADDRESS": ray.get_runtime_context().gcs_address}
         address["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # this Ray listens only on 127.0.0.1
         subprocess.run([SCRIPT, Path(sys.executable).with_name("ray"), "0"], env=os.environ | address, check=True)
-        assert leaving() == {own_node()}
+        assert draining_nodes() == {current_node_id()}

@@ -14,9 +14,9 @@ from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import check_runs_fit
-from harness.planning.cost_model import Scale
-from harness.planning.gpus import GPU_MEMORY, NO_BFLOAT16
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
+from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.specs.run_key import plain
@@ -163,8 +163,12 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
 @pytest.mark.parametrize(
     ("gpu", "nodes", "reason"),
     [
-        ("v100", [{"CPU": 64.0, "GPU": 8.0, GPU_MEMORY: 32.0, NO_BFLOAT16: 8.0}] * 8, "does not support bfloat16"),
-        ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY: 80.0}], "needs 92 GB on each of 2 GPUs"),
+        (
+            "v100",
+            [{"CPU": 64.0, "GPU": 8.0, GPU_MEMORY_KEY: 32.0, NO_BFLOAT16_KEY: 8.0}] * 8,
+            "does not support bfloat16",
+        ),
+        ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY_KEY: 80.0}], "needs 92 GB on each of 2 GPUs"),
     ],
 )
 def test_plan_doctor_and_sweep_refuse_alike(
@@ -179,15 +183,15 @@ def test_plan_doctor_and_sweep_refuse_alike(
     pytest.importorskip("ray.tune")
     from harness.scheduling import driver as sweep  # noqa: PLC0415  # imports Ray
 
-    monkeypatch.setattr(sweep, "connected", lambda _: nullcontext(nodes))
+    monkeypatch.setattr(sweep, "connect_and_check_nodes", lambda _: nullcontext(nodes))
     gpus = sum(int(node["GPU"]) for node in nodes)
     assert main(["plan", "5b", *IMAGENET, "--gpu", gpu, "--gpus", str(gpus)]) == 2
     refused = capsys.readouterr().err
     site = Site(home=home, data=home, tracking_uri="")
-    plan = make_plan([expand("5b", "imagenet")], site.runs, Scale(machine_named(gpu, "here")))
+    plan = make_plan([expand("5b", "imagenet")], site.runs, MachineSpeeds(find_machine(gpu, "here")))
     found = check_runs_fit(plan, site, nodes)
     with pytest.raises(ConfigError, match=reason) as error:
-        sweep.sweep(plan, site, pytest.fail)
+        sweep.execute_plan(plan, site, pytest.fail)
     assert (found.state, found.found) == ("fail", str(error.value))
     assert str(error.value) in refused
 
@@ -204,7 +208,7 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
     assert "H100 hours (measured on 1 run, partly assumed)" in lines[-1]
     other = told(capsys, "5b", *IMAGENET, "--gpu", "a100")
     assert {one["measured_runs"] for one in other["speeds"]} == {0}
-    assert {one["tflops"] for one in other["speeds"]} == {machine_named("a100", "here").assumed_tflops}
+    assert {one["tflops"] for one in other["speeds"]} == {find_machine("a100", "here").assumed_tflops}
 
 
 def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home: Path) -> None:

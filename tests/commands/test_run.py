@@ -32,11 +32,11 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
     """Return a function that makes sweeps call a given function instead of starting Ray."""
 
     def replace_by(act: Callable[[], None]) -> None:
-        def sweep(*_: object, **__: object) -> SimpleNamespace:
+        def execute_plan(*_: object, **__: object) -> SimpleNamespace:
             act()
             return SimpleNamespace(failed=(), skipped=(), reasons={}, start_s=0.0, sweep_s=0.0)
 
-        monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(sweep=sweep))
+        monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=execute_plan))
 
     return replace_by
 

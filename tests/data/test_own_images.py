@@ -29,8 +29,8 @@ from harness.data.readers.own import read_own_images
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
-from harness.planning.machines import machine_named
-from harness.planning.throughput import speeds
+from harness.planning.machines import find_machine
+from harness.planning.throughput import measured_speeds
 from harness.specs.datasets import DATASETS, find_own
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import Runs
@@ -333,8 +333,8 @@ def test_tables_can_name_own_datasets(
     for spec in (spec for member in members for spec in member.specs.values()):
         assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
     assert [member.evaluation.kind for member in members] == ["linear", "logistic", "choice"]
-    machine = machine_named("cpu", "here")
+    machine = find_machine("cpu", "here")
     write(members[0].subject, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
-    assert len(speeds(runs, machine)) == 1
+    assert len(measured_speeds(runs, machine)) == 1
     del DATASETS["mine"]
-    assert speeds(runs, machine) == {}
+    assert measured_speeds(runs, machine) == {}

@@ -12,8 +12,8 @@ from harness.config.expand import expand
 from harness.core.check_result import CheckResult, ok
 from harness.data.preparation.prepare import prepare_dataset
 from harness.doctor.datasets import check_datasets
-from harness.planning.cost_model import Scale
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
 from harness.specs.evaluation_data import FinetuneData
@@ -29,7 +29,7 @@ def here(tmp_path: Path) -> Site:
 
 def plan_of(table: str, profile: str, here: Site) -> Plan:
     """Return the plan of a table with one seed."""
-    scale = Scale(machine_named("cpu", "here"))
+    scale = MachineSpeeds(find_machine("cpu", "here"))
     return make_plan([expand(table, profile, seeds=1)], Runs(here.home / "runs"), scale)
 
 

@@ -20,7 +20,7 @@ from harness.doctor.machine import NodeCheckSettings, check_node
 from harness.doctor.packages import check_node_versions
 from harness.doctor.storage import open_folder_probe, reply_path
 from harness.planning.site import Site
-from harness.scheduling.versions import versions
+from harness.scheduling.versions import package_versions
 from tests.support import RAY_HEAD
 
 OWN = ["open files", "shared memory", "memory", "gpus"]
@@ -71,7 +71,9 @@ def test_partly_shared_storage_is_detected(tmp_path: Path) -> None:
     """
     nodes = {"one": "1", "two": "2", "three": "3"}
     with open_folder_probe("HARNESS_HOME", tmp_path) as place:
-        answers = {name: check_node(QUESTION, [place], versions(), name, number) for name, number in nodes.items()}
+        answers = {
+            name: check_node(QUESTION, [place], package_versions(), name, number) for name, number in nodes.items()
+        }
         assert list(node_probe._check_replies(place, answers, nodes)) == []
         reply_path(place, "3").unlink()
         write_json(reply_path(place, "2"), {"token": place.token, "first": True})
@@ -82,7 +84,7 @@ def test_partly_shared_storage_is_detected(tmp_path: Path) -> None:
 
 def test_other_versions_on_a_node_are_a_failure() -> None:
     """Check that a node with another version of torch or Ray is reported as a failure that names both versions."""
-    ours = versions()
+    ours = package_versions()
     assert ours["torch"]
     assert check_node_versions(ours).state == "ok"
     found = check_node_versions({**ours, "torch": "2.0", "ray": "1.0"})
@@ -128,7 +130,7 @@ def test_findings_are_grouped_by_name() -> None:
 
 def test_an_answer_has_all_findings_of_a_node(tmp_path: Path) -> None:
     """Check that a node reports the results of all checks, including that of HARNESS_SCRATCH if this folder is set."""
-    told = check_node(replace(QUESTION, scratch=tmp_path), [], versions(), "node-7", "7")
+    told = check_node(replace(QUESTION, scratch=tmp_path), [], package_versions(), "node-7", "7")
     assert [one.name for one in told] == [*OWN, "HARNESS_SCRATCH", "versions"]
     assert {one.node for one in told} == {"node-7"}
     assert list(tmp_path.iterdir()) == []

@@ -16,9 +16,9 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import compile_check
 from harness.execution.compile_check import UpdateCheck, compile_where_proven
 from harness.models.resnet import Stem, recompute
-from harness.planning.cost_model import costs
-from harness.planning.machines import machine_named
-from harness.planning.throughput import speeds
+from harness.planning.cost_model import read_network_costs
+from harness.planning.machines import find_machine
+from harness.planning.throughput import measured_speeds
 from harness.tracking.runs_folder import UPDATE_CHECKS, Runs
 from harness.tracking.spec_file import write_spec
 from harness.training import compilation
@@ -149,13 +149,13 @@ def test_the_planner_uses_the_measured_speed(
     task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gradient: float, update_s: float
 ) -> None:
     """Check that until a run has finished, plans use the speed that was measured when compilation was tested."""
-    runs, machine = Runs(tmp_path / "runs"), machine_named("cpu", "here")
-    assert not speeds(runs, machine)
+    runs, machine = Runs(tmp_path / "runs"), find_machine("cpu", "here")
+    assert not measured_speeds(runs, machine)
     monkeypatch.setattr(compile_check, "compare", lambda *_: checked(gradient, 2.0, 1.0))
     compile_where_proven(task, write_spec(runs, task.spec), runs, CPU, lambda _: None, backend="eager")
     (tmp_path / UPDATE_CHECKS / "damaged.json").write_text("{")
-    (speed,) = speeds(runs, machine).values()
-    assert speed.tflops == pytest.approx(task.spec.work(costs(), {}).flops / task.total / update_s / 1e12)
+    (speed,) = measured_speeds(runs, machine).values()
+    assert speed.tflops == pytest.approx(task.spec.work(read_network_costs(), {}).flops / task.total / update_s / 1e12)
 
 
 def test_runs_that_recompute_activations_have_their_own_trial(

@@ -15,7 +15,7 @@ from harness.execution import local_copies
 from harness.execution.context import RunContext
 from harness.execution.run import DiskFullError, execute
 from harness.execution.run_observer import KILLED, CheckpointLostError
-from harness.scheduling.failures import in_words
+from harness.scheduling.failures import describe_lost_worker
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.runs_folder import Runs
@@ -89,7 +89,7 @@ def _hangs_on_one_rank(rank: int, context: RunContext, key: str) -> str | None:
     try:
         execute(key, context)
     except RuntimeError as error:
-        return in_words(error)
+        return describe_lost_worker(error)
     return None
 
 

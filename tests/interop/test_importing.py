@@ -25,15 +25,15 @@ from harness.execution.run import execute
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
 from harness.models.resnet import ResNet
-from harness.planning.cost_model import Scale
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.footer import footer_lines
-from harness.scheduling.driver import check_imported
+from harness.scheduling.driver import check_imported_encoders
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import Imported
 from harness.specs.linear import Linear
@@ -169,13 +169,13 @@ def test_a_table_cell_names_an_import(
     assert list(expansion.runs()) == [m.evaluation_key for m in expansion.members], (
         "the imported encoder must not be trained"
     )
-    plan = make_plan([expansion], runs, Scale(machine_named("cpu", "here")))
-    check_imported(plan, runs)
+    plan = make_plan([expansion], runs, MachineSpeeds(find_machine("cpu", "here")))
+    check_imported_encoders(plan, runs)
     assert [*rubbish(runs, tmp_path / "ray", []), *unnamed(runs, tmp_path / "ray", [])] == [], (
         "an imported encoder must not be deleted, because no run can replace it"
     )
     with pytest.raises(ConfigError, match=r"theirs.*imported encoder is not in .*harness import"):
-        check_imported(plan, Runs(tmp_path / "another"))
+        check_imported_encoders(plan, Runs(tmp_path / "another"))
     layout = TableLayout(
         table="theirs",
         caption="",

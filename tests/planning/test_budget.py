@@ -16,11 +16,11 @@ from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.core.from_dict import structure
-from harness.planning.budget import buy, completions
-from harness.planning.cost_model import Cost, Scale, costs
-from harness.planning.disk_space import kept_bytes
-from harness.planning.machines import machine_named
-from harness.planning.plan import Plan, Planned, hours, make_plan
+from harness.planning.budget import runs_by_table, select_within_budget
+from harness.planning.cost_model import MachineSpeeds, RunCost, read_network_costs
+from harness.planning.disk_space import kept_disk_bytes
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
 from harness.specs.base import Spec
 from harness.specs.costs import Form
 from harness.specs.imported import Imported
@@ -30,8 +30,8 @@ from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import Runs
 
-MACHINE = machine_named("h100", "here")
-SCALE = Scale(MACHINE)
+MACHINE = find_machine("h100", "here")
+SCALE = MachineSpeeds(MACHINE)
 
 
 @cache
@@ -74,13 +74,13 @@ class Graph:
 
     def hours(self, keys: Collection[str]) -> float:
         known = {**self.subjects, **self.specs}
-        flops = sum(self.specs[key].work(costs(), known).flops for key in keys)
+        flops = sum(self.specs[key].work(read_network_costs(), known).flops for key in keys)
         return flops / (MACHINE.assumed_tflops * 1e12 * 3600)
 
     def kept_bytes(self, keys: Collection[str]) -> int:
         known = {**self.subjects, **self.specs}
         kept = (self.specs[key] for key in keys if self.specs[key].kind not in ("finetune", "segmentation", "logistic"))
-        return sum(spec.work(costs(), known).kept_bytes for spec in kept)
+        return sum(spec.work(read_network_costs(), known).kept_bytes for spec in kept)
 
 
 class Remembered(Runs):
@@ -112,17 +112,17 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     assert len(plan.runs) == len(graph.specs)
     assert plan.shared == graph.asked - len(graph.specs)
     assert {run.key for run in plan.missing} == todo
-    assert hours(plan.missing) == pytest.approx(graph.hours(todo), rel=1e-9)
-    assert kept_bytes(plan.missing) == graph.kept_bytes(todo)
+    assert total_device_hours(plan.missing) == pytest.approx(graph.hours(todo), rel=1e-9)
+    assert kept_disk_bytes(plan.missing) == graph.kept_bytes(todo)
     before: set[str] = set()
-    for name, one in zip(names, completions(plan, list(names)), strict=True):
+    for name, one in zip(names, runs_by_table(plan, list(names)), strict=True):
         own = graph.to_run(graph.tables[name])
         assert one.table == name
         assert {run.key for run in one.runs} == graph.tables[name]
         assert {run.key for run in one.missing} == own
         assert {run.key for run in one.beyond} == own - before
-        assert hours(one.missing) == pytest.approx(graph.hours(own), rel=1e-9)
-        assert hours(one.beyond) == pytest.approx(graph.hours(own - before), rel=1e-9)
+        assert total_device_hours(one.missing) == pytest.approx(graph.hours(own), rel=1e-9)
+        assert total_device_hours(one.beyond) == pytest.approx(graph.hours(own - before), rel=1e-9)
         before |= own
     assert before == todo
 
@@ -160,23 +160,25 @@ def test_a_budget_buys_the_cheapest_table_first(situation: tuple[list[str], dict
     """Check that a budget of hours buys the cheapest tables first, with shared runs paid once, until no table fits."""
     names, states = situation
     plan, graph = planned(names, states)
-    budget = share * hours(plan.missing)
-    purchase = buy(plan, names, budget)
+    budget = share * total_device_hours(plan.missing)
+    purchase = select_within_budget(plan, names, budget)
     paid: set[str] = set()
     left = list(names)
     for one in purchase.bought:
         prices = {name: graph.hours(graph.to_run(graph.tables[name]) - paid) for name in left}
-        assert hours(one.beyond) == pytest.approx(prices[one.table], rel=1e-9)
+        assert total_device_hours(one.beyond) == pytest.approx(prices[one.table], rel=1e-9)
         assert prices[one.table] == pytest.approx(min(prices.values()), rel=1e-9)
         paid |= graph.to_run(graph.tables[one.table])
         left.remove(one.table)
     assert {run.key for run in purchase.runs} == paid
-    assert hours(purchase.runs) <= budget
+    assert total_device_hours(purchase.runs) <= budget
     assert purchase.over == pytest.approx(budget - graph.hours(paid), rel=1e-6, abs=1e-6)
     assert sorted(one.table for one in purchase.left) == sorted(left)
     for one in purchase.left:
-        assert hours(one.beyond) == pytest.approx(graph.hours(graph.to_run(graph.tables[one.table]) - paid), rel=1e-9)
-        assert hours(one.beyond) + hours(purchase.runs) > budget
+        assert total_device_hours(one.beyond) == pytest.approx(
+            graph.hours(graph.to_run(graph.tables[one.table]) - paid), rel=1e-9
+        )
+        assert total_device_hours(one.beyond) + total_device_hours(purchase.runs) > budget
 
 
 def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
@@ -185,8 +187,8 @@ def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
     runs = []
     for number, one in enumerate(costs):
         cells = tuple(f"table{name}:cell" for name, numbers in wants.items() if number in numbers)
-        cost = Cost(Form("linear", "resnet50_x1", 224), 0.0, float(one), 0)
-        runs.append(Planned(str(number), spec, "missing", cells, 0, cost))
+        cost = RunCost(Form("linear", "resnet50_x1", 224), 0.0, float(one), 0)
+        runs.append(PlannedRun(str(number), spec, "missing", cells, 0, cost))
     return Plan("imagenet", tuple(runs), {}, 0, SCALE)
 
 
@@ -196,7 +198,7 @@ def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
     budget=st.integers(0, 40),
 )
 def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[int]], budget: int) -> None:
-    """Check that `buy` leaves too little budget for another table, and finds the most tables if they share no runs."""
+    """Check that `select_within_budget` leaves too little budget for another table, and finds the most tables if they share no runs."""
     named = {"abcde"[number]: keys for number, keys in enumerate(wants)}
     price = {
         chosen: sum(costs[key] for key in set().union(*(named[name] for name in chosen)))
@@ -204,7 +206,7 @@ def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[in
         for chosen in itertools.combinations(named, size)
     }
     affordable = {chosen for chosen, one in price.items() if one <= budget}
-    purchase = buy(made_up(named, costs), list(named), budget)
+    purchase = select_within_budget(made_up(named, costs), list(named), budget)
     bought = tuple(name for name in named if name in {one.table for one in purchase.bought})
     assert bought in affordable
     assert not [chosen for chosen in affordable if set(bought) < set(chosen)]
@@ -215,5 +217,5 @@ def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[in
 def test_equally_cheap_tables_are_bought_in_order() -> None:
     """Check that equally cheap tables are selected in the requested order, so that plans are reproducible."""
     plan = made_up({"a": {0}, "b": {1}, "c": {2}, "d": {0, 3}}, [2, 2, 1, 1])
-    assert [one.table for one in buy(plan, ["a", "b", "c", "d"], 4).bought] == ["c", "a", "d"]
-    assert [one.table for one in buy(plan, ["b", "a", "c", "d"], 5).bought] == ["c", "b", "a"]
+    assert [one.table for one in select_within_budget(plan, ["a", "b", "c", "d"], 4).bought] == ["c", "a", "d"]
+    assert [one.table for one in select_within_budget(plan, ["b", "a", "c", "d"], 5).bought] == ["c", "b", "a"]

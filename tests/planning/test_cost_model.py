@@ -19,7 +19,7 @@ from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ENCODERS, ResNet
 from harness.planning import cost_model
-from harness.planning.cost_model import Scale, Speed, cost, costs
+from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
 from harness.planning.machines import Machine
 from harness.specs.costs import Form
 from harness.specs.datasets import DATASETS
@@ -41,15 +41,15 @@ MACHINE = Machine(
     assumed_precision="tf32",
     assumed_fraction=0.25,
 )
-SCALE = Scale(MACHINE)
+SCALE = MachineSpeeds(MACHINE)
 IMAGES = 1297  # images of the digits dataset in the splits train and valid
 
 
 @pytest.mark.calibrate
-@pytest.mark.parametrize("name", costs().encoders)
+@pytest.mark.parametrize("name", read_network_costs().encoders)
 def test_costs_file_matches_the_models(name: str) -> None:
     """Check the parameters, features and multiply-adds in experiments/costs.yaml against the models."""
-    figure = costs().encoders[name]
+    figure = read_network_costs().encoders[name]
     encoder, _, width = name.rpartition("_x")
     with torch.device("meta"):
         model = ResNet(encoder, int(width))
@@ -70,7 +70,7 @@ def test_costs_file_has_every_encoder() -> None:
             sizes = {"resnet_tiny": {16, 32}, "resnet18": {96, 128, 224}, "resnet18_cifar": {32}}.get(encoder, {224})
             if width == 1 and encoder != "resnet18_cifar":
                 sizes = {16, 32, 64} if encoder == "resnet_tiny" else {16, 96, 128, 224}
-            assert set(costs().encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
+            assert set(read_network_costs().encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
 
 
 def pretraining(cell: str) -> Pretrain:
@@ -91,7 +91,7 @@ def test_cost_of_a_pretraining(cell: str) -> None:
         group_loss(state, plan.spec, view1, view2, ranks)[0].backward()
     first = state.online.encoder.conv1.weight.numel() * 8 * 8  # multiply-adds of the first layer at 16 px, stride 2
     per_image = counter.get_total_flops() / images + 2 * 2 * first
-    assert cost(spec, {}, SCALE).flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
+    assert estimate_cost(spec, {}, SCALE).flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
 
 
 def test_cost_of_a_supervised_pretraining() -> None:
@@ -103,7 +103,7 @@ def test_cost_of_a_supervised_pretraining() -> None:
         state.network(torch.randn(4, 3, 16, 16)).sum().backward()
     first = state.network.encoder.conv1.weight.numel() * 8 * 8
     per_image = counter.get_total_flops() / 4 + 2 * first
-    found = cost(spec, {}, SCALE)
+    found = estimate_cost(spec, {}, SCALE)
     assert found.flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
     weights = sum(parameter.numel() for parameter in state.parameters())
     encoder = sum(parameter.numel() for parameter in state.network.encoder.parameters())
@@ -114,12 +114,12 @@ def test_cost_of_a_linear_evaluation() -> None:
     """Check that a linear evaluation costs one forward pass per training image and epoch, and one per scored image."""
     member = expand("5b", "laptop", seeds=1, cell="byol").members[0]
     spec = member.evaluation
-    forward = 2 * costs().encoders["resnet_tiny_x1"].multiply_adds[16]
+    forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
     heads = 2 * 5 * 64 * 10
     expected = spec.epochs * 1097 * (forward + 3 * heads) + 700 * (forward + heads)
-    assert cost(spec, {spec.subject: member.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, {spec.subject: member.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
     untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
-    assert cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
 def test_cost_of_a_fine_tuning() -> None:
@@ -133,21 +133,23 @@ def test_cost_of_a_fine_tuning() -> None:
     first = network.encoder.conv1.weight.numel() * 8 * 8
     once, trained = forward.get_total_flops(), both.get_total_flops() + 2 * first
     candidate, subjects = member.candidates[0], {member.subject_key: member.subject}
-    found = cost(candidate, subjects, SCALE)
+    found = estimate_cost(candidate, subjects, SCALE)
     assert found.flops == pytest.approx(candidate.epochs * 110 * trained + 200 * once, rel=1e-12)
     weights = sum(parameter.numel() for parameter in network.parameters())
     assert (found.temporary_bytes, found.kept_bytes) == pytest.approx((4 * 4 * weights, 4 * weights), rel=1e-3), (
         "the cost model ignores the bias of the classifier"
     )
-    assert cost(member.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, "the chosen network is kept"
-    assert cost(member.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
+    assert estimate_cost(member.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, (
+        "the chosen network is kept"
+    )
+    assert estimate_cost(member.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
 
 
 def test_cost_of_a_logistic_evaluation() -> None:
     """Check that a logistic regression costs one forward pass per image and the matrix products of its fits."""
     member = expand("3", "laptop", cell="linear_byol_pets").members[0]
-    found = cost(member.evaluation, {member.subject_key: member.subject}, SCALE)
-    passes = 200 * 2 * costs().encoders["resnet_tiny_x1"].multiply_adds[64]
+    found = estimate_cost(member.evaluation, {member.subject_key: member.subject}, SCALE)
+    passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
     fits = PASSES * (45 * 120 + 150) * (2 * 64 * 5) * 2
     assert found.flops == pytest.approx(passes + fits, rel=1e-12)
     assert found.form == Form("logistic", "resnet_tiny_x1", 64)
@@ -158,15 +160,15 @@ def test_cost_of_a_choice_that_trains_again() -> None:
     """Check that retraining and testing the best candidate costs one training and one pass over the test images."""
     member = expand("3", "laptop", cell="finetune_random_voc2007").members[0]
     others = member.specs
-    (one, *_), chosen = member.candidates, cost(member.evaluation, others, SCALE)
-    candidate = cost(one, others, SCALE)
+    (one, *_), chosen = member.candidates, estimate_cost(member.evaluation, others, SCALE)
+    candidate = estimate_cost(one, others, SCALE)
     seen = one.steps * one.batch
     forward = candidate.flops / (3 * seen + 30)
     assert chosen.flops == pytest.approx(forward * (3 * seen + 50), rel=1e-12)
     assert chosen.disk_bytes == candidate.temporary_bytes > 0, "neither keeps its network, only checkpoints"
     longer = replace(one, epochs=10, steps=None)
     evaluation = replace(member.evaluation, candidates=("longer", *member.evaluation.candidates))
-    again = cost(evaluation, {**others, "longer": longer}, SCALE)
+    again = estimate_cost(evaluation, {**others, "longer": longer}, SCALE)
     assert again.flops == pytest.approx(forward * (3 * 10 * 150 + 50), rel=1e-12)
 
 
@@ -179,7 +181,7 @@ def test_lengths_of_label_subsets() -> None:
 
 def test_device_time_depends_on_the_machine() -> None:
     """Check the device time on an example: at a quarter of 8 TFLOP/s, 7.2e15 operations take an hour."""
-    found = cost(pretraining("byol"), {}, SCALE)
+    found = estimate_cost(pretraining("byol"), {}, SCALE)
     assert found.device_hours == pytest.approx(found.flops / 7.2e15, rel=1e-12)
 
 
@@ -187,12 +189,12 @@ def test_measured_speeds_replace_assumed_ones() -> None:
     """Check that measured speeds replace assumed ones only for the same kind of run, encoder and image size."""
     spec = pretraining("byol")
     form = Form("pretrain", "resnet_tiny_x1", 16)
-    assumed = cost(spec, {}, SCALE)
+    assumed = estimate_cost(spec, {}, SCALE)
     assert assumed.form == form
-    measured = cost(spec, {}, Scale(MACHINE, {form: Speed(4.0, 3)}))
+    measured = estimate_cost(spec, {}, MachineSpeeds(MACHINE, {form: Speed(4.0, 3)}))
     assert measured == replace(assumed, device_hours=pytest.approx(assumed.device_hours / 2, rel=1e-12))
     for other in (form._replace(kind="linear"), form._replace(encoder="resnet_tiny_x2"), form._replace(image_size=32)):
-        assert cost(spec, {}, Scale(MACHINE, {other: Speed(4.0, 3)})) == assumed
+        assert estimate_cost(spec, {}, MachineSpeeds(MACHINE, {other: Speed(4.0, 3)})) == assumed
 
 
 def test_disk_space_of_a_pretraining() -> None:
@@ -202,7 +204,7 @@ def test_disk_space_of_a_pretraining() -> None:
     online = sum(parameter.numel() for parameter in state.parameters())
     target = sum(parameter.numel() for parameter in state.target.parameters())
     encoder = sum(parameter.numel() for parameter in state.online.encoder.parameters())
-    found = cost(spec, {}, SCALE)
+    found = estimate_cost(spec, {}, SCALE)
     assert found.temporary_bytes == pytest.approx(4 * 2 * (2 * online + target), rel=0.1)
     assert found.kept_bytes == pytest.approx(4 * encoder, rel=0.1)
 
@@ -212,12 +214,14 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = pretraining("byol")
     evaluation: Linear = expand("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
     others = {evaluation.subject: spec}
-    listed = [cost(spec, {}, SCALE), cost(evaluation, others, SCALE)]
-    known = costs().encoders["resnet_tiny_x1"]
-    lacking = replace(costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={})})
-    for incomplete in (lacking, replace(costs(), encoders={})):
-        monkeypatch.setattr(cost_model, "costs", lambda incomplete=incomplete: incomplete)
-        assert [cost(spec, {}, SCALE), cost(evaluation, others, SCALE)] == listed
+    listed = [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)]
+    known = read_network_costs().encoders["resnet_tiny_x1"]
+    lacking = replace(
+        read_network_costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={})}
+    )
+    for incomplete in (lacking, replace(read_network_costs(), encoders={})):
+        monkeypatch.setattr(cost_model, "read_network_costs", lambda incomplete=incomplete: incomplete)
+        assert [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)] == listed
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 
 
@@ -242,10 +246,12 @@ class _Region(_Maps):
         return x
 
 
-@pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, known in costs().scenes.items() for name in known])
+@pytest.mark.parametrize(
+    ("kind", "name"), [(kind, name) for kind, known in read_network_costs().scenes.items() for name in known]
+)
 def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
     """Check the costs of the segmentation, detection and depth networks in costs.yaml against the models."""
-    figure, (encoder, _, width) = costs().scenes[kind][name], name.rpartition("_x")
+    figure, (encoder, _, width) = read_network_costs().scenes[kind][name], name.rpartition("_x")
     with torch.device("meta"):
         body = ResNet(encoder, int(width))
         if kind == "segmentation":
@@ -273,7 +279,7 @@ def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> Non
     """Check that costs are known for the image sizes at which profiles train segmentation, detection and depth."""
     for member in expand(table, profile, 1).members:
         for key, spec in member.specs.items():
-            assert cost(spec, member.specs, SCALE).flops > 0, key
+            assert estimate_cost(spec, member.specs, SCALE).flops > 0, key
 
 
 def test_cost_of_a_segmentation() -> None:
@@ -281,12 +287,12 @@ def test_cost_of_a_segmentation() -> None:
     member = expand("4a", "laptop", 1, "byol_segmentation").members[0]
     one = member.candidates[0]
     assert isinstance(one, Segmentation)
-    figure = costs().scenes["segmentation"]["resnet_tiny_x1"]
+    figure = read_network_costs().scenes["segmentation"]["resnet_tiny_x1"]
     pass_flops = 2 * figure.multiply_adds[f"{one.crop}x{one.crop}"]
-    found = cost(one, member.specs, SCALE)
+    found = estimate_cost(one, member.specs, SCALE)
     assert found.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 30), rel=1e-12)
     assert found.form == Form("segmentation", "resnet_tiny_x1", one.crop)
-    chosen = cost(member.evaluation, member.specs, SCALE)
+    chosen = estimate_cost(member.evaluation, member.specs, SCALE)
     assert chosen.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 50), rel=1e-12)
     assert chosen.form == Form("choice", "resnet_tiny_x1", one.crop)
     assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
@@ -298,9 +304,9 @@ def test_cost_of_a_depth_estimation() -> None:
     spec = member.evaluation
     assert isinstance(spec, Depth)
     height, width = spec.crop
-    forward = 2 * costs().scenes["depth"]["resnet_tiny_x1"].multiply_adds[f"{height}x{width}"]
+    forward = 2 * read_network_costs().scenes["depth"]["resnet_tiny_x1"].multiply_adds[f"{height}x{width}"]
     expected = forward * (3 * spec.steps * spec.batch + 10)
-    assert cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
 def test_cost_of_a_detection() -> None:
@@ -308,14 +314,14 @@ def test_cost_of_a_detection() -> None:
     member = expand("4a", "laptop", 1, "byol_detection").members[0]
     spec = member.evaluation
     assert isinstance(spec, Detection)
-    figure = costs().scenes["detection"]["resnet_tiny_x1"]
+    figure = read_network_costs().scenes["detection"]["resnet_tiny_x1"]
     maps = figure.multiply_adds[f"{3 * spec.test_edge // 4}x{spec.test_edge}"]
     edges = [spec.edges[0] + (spec.edges[1] - spec.edges[0]) * (i + 0.5) / 10_000 for i in range(10_000)]
     area = sum((edge / spec.test_edge) ** 2 for edge in edges) / len(edges)
     trained, tested = 3 * (maps * area + spec.samples * figure.region), maps + 1000 * figure.region
     expected = 2 * (spec.steps * spec.batch * trained + 50 * tested)
-    assert cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
-    frozen = cost(replace(spec, frozen=True), member.specs, SCALE).flops
+    assert estimate_cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
+    frozen = estimate_cost(replace(spec, frozen=True), member.specs, SCALE).flops
     assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch * 2 * maps * area, rel=1e-6)
 
 
@@ -324,4 +330,4 @@ def test_a_crop_size_without_costs_is_refused() -> None:
     member = expand("4b", "laptop", 1, "byol").members[0]
     spec = replace(member.evaluation, crop=(60, 60))
     with pytest.raises(ConfigError, match=r"costs\.yaml: has no cost of depth by resnet_tiny_x1 at 60x60 px"):
-        cost(spec, member.specs, SCALE)
+        estimate_cost(spec, member.specs, SCALE)

@@ -8,13 +8,13 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from harness.config.expand import expand
-from harness.planning.disk_space import kept_bytes, peak_bytes
-from harness.planning.plan import Plan, Planned
-from harness.planning.wall_time import Cluster, timetable
+from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.wall_time import GpuAllocation, simulate_schedule
 from harness.specs.base import subject_of
 
 
-def on_disk(todo: Sequence[Planned], times: dict[str, tuple[float, float]], now: float) -> int:
+def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], now: float) -> int:
     """Return the size of all files that exist at a time, found by looking at every file of every run."""
     size = 0
     for run in todo:
@@ -32,11 +32,11 @@ def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None
     todo = planned(
         expand("2a", "imagenet"), expand("4a", "imagenet"), expand("3", "imagenet", cell="linear_byol_pets")
     ).missing
-    cluster = Cluster(gpus)
-    times = {run.key: hours for run, hours in zip(todo, timetable(todo, cluster), strict=True)}
+    cluster = GpuAllocation(gpus)
+    times = {run.key: hours for run, hours in zip(todo, simulate_schedule(todo, cluster), strict=True)}
     peak = max(on_disk(todo, times, start) for start, _ in times.values())
-    assert peak_bytes(todo, cluster) == peak
-    assert kept_bytes(todo) == on_disk(todo, times, max(end for _, end in times.values())) < peak
+    assert peak_disk_bytes(todo, cluster) == peak
+    assert kept_disk_bytes(todo) == on_disk(todo, times, max(end for _, end in times.values())) < peak
 
 
 def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
@@ -44,5 +44,5 @@ def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
     todo = planned(expand("2b", "imagenet")).missing
     assert len({run.key for run in todo if run.kind == "choice"}) > 1
     networks = [run.cost.kept_bytes for run in todo if run.spec.compared]
-    assert peak_bytes(todo) - kept_bytes(todo) < sum(networks) / 2
-    assert peak_bytes([]) == kept_bytes([]) == 0
+    assert peak_disk_bytes(todo) - kept_disk_bytes(todo) < sum(networks) / 2
+    assert peak_disk_bytes([]) == kept_disk_bytes([]) == 0

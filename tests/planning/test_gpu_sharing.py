@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expand import expand
-from harness.planning.cost_model import Scale, Speed
-from harness.planning.gpu_sharing import with_sharing
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds, Speed
+from harness.planning.gpu_sharing import with_gpu_sharing
+from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.tracking.runs_folder import Runs
 
@@ -17,10 +17,10 @@ from harness.tracking.runs_folder import Runs
 @pytest.mark.parametrize(("asked", "share"), [(None, 0.25), (0.5, 0.5), (1.0, 1.0)])
 def test_sharing_a_gpu_saves_only_idle_time(runs: Runs, asked: float | None, share: float) -> None:
     """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
-    scale = Scale(machine_named("h100", "here"))
+    scale = MachineSpeeds(find_machine("h100", "here"))
     tiny, large = (make_plan([expand("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet"))
-    cost, alone_hours = with_sharing(tiny, asked).runs[0].cost, (40 * 1297 / 128) * 0.005 / 3600
+    cost, alone_hours = with_gpu_sharing(tiny, asked).runs[0].cost, (40 * 1297 / 128) * 0.005 / 3600
     assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
-    assert with_sharing(large, asked).runs == large.runs
+    assert with_gpu_sharing(large, asked).runs == large.runs
     measured = replace(tiny, scale=replace(tiny.scale, measured={cost.form: Speed(1.0, runs=1)}))
-    assert with_sharing(measured, asked).runs[0] == tiny.runs[0]
+    assert with_gpu_sharing(measured, asked).runs[0] == tiny.runs[0]

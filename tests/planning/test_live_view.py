@@ -16,9 +16,9 @@ from rich.console import Console
 from harness.config.members import Expansion
 from harness.execution.run_observer import RunObserver
 from harness.planning import live_view, progress
-from harness.planning.live_view import LiveView, render
-from harness.planning.plan import status
-from harness.planning.progress import Line, title
+from harness.planning.live_view import LiveView, render_progress
+from harness.planning.plan import read_status
+from harness.planning.progress import RunSnapshot, run_title
 from harness.tracking.runs_folder import Runs
 from harness.training.loop import Progress
 from tests.planning.test_progress import Planning, seen
@@ -27,12 +27,12 @@ from tests.planning.test_progress import Planning, seen
 def test_the_view_shows_running_runs(planned: Planning, two_cells: Expansion) -> None:
     """Check that each running run has a line with progress, speed and ETA, and waiting runs have none."""
     runs = planned(two_cells).runs
-    shown = [Line(runs[0], "running", seen(300, 400, 2.0)), Line(runs[1], "missing", None)]
+    shown = [RunSnapshot(runs[0], "running", seen(300, 400, 2.0)), RunSnapshot(runs[1], "missing", None)]
     console = Console(file=io.StringIO(), width=100)
-    console.print(render(shown, 10, 20))
+    console.print(render_progress(shown, 10, 20))
     text = console.file.getvalue()  # type: ignore[attr-defined]
-    assert title(runs[0]) in text
-    assert title(runs[1]) not in text
+    assert run_title(runs[0]) in text
+    assert run_title(runs[1]) not in text
     for part in ("75%", "2.0", "0:50", "0 of 2 runs finished"):
         assert part in text
 
@@ -42,17 +42,20 @@ def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: 
     plan = planned(two_cells)
     watching = LiveView(plan, runs, lambda _: None)
     hours = [run.cost.device_hours for run in plan.runs]
-    shown = [Line(plan.runs[0], "interrupted", seen(1, 2, 1.0)), *(Line(run, "missing", None) for run in plan.runs[1:])]
+    shown = [
+        RunSnapshot(plan.runs[0], "interrupted", seen(1, 2, 1.0)),
+        *(RunSnapshot(run, "missing", None) for run in plan.runs[1:]),
+    ]
     expected = (sum(hours) - hours[0] / 2) / (hours[0] / 2) * 60
     assert watching._left_s(shown, 60.0) == pytest.approx(expected)
-    assert watching._left_s([Line(run, "missing", None) for run in plan.runs], 60.0) is None
+    assert watching._left_s([RunSnapshot(run, "missing", None) for run in plan.runs], 60.0) is None
 
 
 def test_without_a_terminal_each_end_is_printed_once(
     planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the end of each run is printed once, but not for runs that had ended before the sweep started."""
-    monkeypatch.setattr(live_view, "POLL_SECONDS", 0.02)
+    monkeypatch.setattr(live_view, "POLL_INTERVAL_S", 0.02)
     write(two_cells.members[0].subject, "done")
     said: list[str] = []
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
@@ -64,7 +67,7 @@ def test_without_a_terminal_each_end_is_printed_once(
             time.sleep(0.01)
     assert said == ["done: pretrain table5b:simclr seed 0 in 0:00"]
 
-    monkeypatch.setattr(live_view, "POLL_SECONDS", 3600)
+    monkeypatch.setattr(live_view, "POLL_INTERVAL_S", 3600)
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
         write(two_cells.members[0].evaluation, "diverged")
     assert said[1:] == ["diverged: linear table5b:byol seed 0"]
@@ -74,11 +77,11 @@ def test_the_view_continues_after_a_storage_error(
     planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the live view continues after an error of a network file system."""
-    monkeypatch.setattr(live_view, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(live_view, "POLL_INTERVAL_S", 0.01)
     stumbling = Mock(side_effect=itertools.chain([OSError(errno.ESTALE, "Stale file handle")], itertools.repeat(None)))
     said = list[str]()
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
-        monkeypatch.setattr(progress, "status", lambda *given: stumbling() or status(*given))
+        monkeypatch.setattr(progress, "read_status", lambda *given: stumbling() or read_status(*given))
         write(two_cells.members[0].subject, "done")
         while not said:
             time.sleep(0.01)

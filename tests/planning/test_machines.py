@@ -10,7 +10,7 @@ import pytest
 from harness.config.declarations import profile_names, project_root
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
-from harness.planning.machines import machine_named
+from harness.planning.machines import find_machine
 
 GPUS = ("v100", "a10", "a100", "l4", "l40s", "h100", "h200")
 
@@ -30,14 +30,14 @@ def test_assumed_speeds_match_published_ones() -> None:
     a prediction, the test accepts a larger difference.
     """
     per_image = 2 * 3 * 4_087_136_256
-    assert machine_named("a100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(2470, rel=0.1)
-    assert machine_named("v100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(367, rel=0.01)
+    assert find_machine("a100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(2470, rel=0.1)
+    assert find_machine("v100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(367, rel=0.01)
 
 
 @pytest.mark.parametrize("name", GPUS)
 def test_lower_precision_is_faster(name: str) -> None:
     """Check the speeds of machines for mistakes: lower precision is faster, and no assumed speed exceeds the peak."""
-    machine = machine_named(name, "here")
+    machine = find_machine(name, "here")
     peaks = machine.peak_tflops
     assert machine.memory_gb is not None
     assert machine.assumed_tflops < peaks[machine.assumed_precision]
@@ -50,13 +50,13 @@ def test_every_profile_names_a_machine() -> None:
     """Check that the machine of every profile is in machines.yaml."""
     for name in profile_names():
         profile, document = read_profile(name)
-        assert machine_named(profile.machine, document.where("machine")).assumed_tflops > 0
+        assert find_machine(profile.machine, document.where("machine")).assumed_tflops > 0
 
 
 def test_an_unknown_machine(file: Path) -> None:
     """Check that the error for an unknown machine says where it was named, and lists the known machines."""
     with pytest.raises(ConfigError) as error:
-        machine_named("h10", "--gpu")
+        find_machine("h10", "--gpu")
     assert str(error.value).startswith("--gpu: ")
     assert str(error.value).endswith(f"has no machine 'h10'; known: cpu, {', '.join(GPUS)}")
 
@@ -77,4 +77,4 @@ def test_invalid_entries(file: Path, old: str, new: str, problem: str) -> None:
     assert text.count(old) == 1
     file.write_text(text.replace(old, new), encoding="utf-8")
     with pytest.raises(ConfigError, match=rf"machines\.yaml:\d+: machines\..*{problem}"):
-        machine_named("cpu", "here")
+        find_machine("cpu", "here")

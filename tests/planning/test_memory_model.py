@@ -16,8 +16,8 @@ from harness.evaluation.logistic_regression import solver
 from harness.evaluation.logistic_regression.solver import fit_path
 from harness.models.norm import set_views
 from harness.models.resnet import Convolution, ResNet, recompute
-from harness.planning.cost_model import costs
-from harness.planning.memory_model import RESERVED_BYTES, gpu_bytes
+from harness.planning.cost_model import read_network_costs
+from harness.planning.memory_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
@@ -92,7 +92,7 @@ def counted(spec: Pretrain, recomputes: bool = False) -> float:
 def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, precision: Any) -> None:
     """Check that the predicted memory of an update is within 10 % of torch's count."""
     spec = declared(encoder, width, size, images, precision=precision)
-    assert gpu_bytes(spec, {}, 1) - RESERVED_BYTES == pytest.approx(counted(spec), rel=0.1)
+    assert peak_gpu_bytes(spec, {}, 1) - CUDA_OVERHEAD_BYTES == pytest.approx(counted(spec), rel=0.1)
 
 
 @pytest.mark.slow
@@ -102,7 +102,7 @@ def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, p
 def test_memory_of_an_update_with_recomputed_activations(encoder: str, size: int) -> None:
     """Check that the predicted memory of an update that recomputes activations is within 10 % of torch's count."""
     spec = declared(encoder, 1, size, 64, precision="float32")
-    needed = gpu_bytes(spec, {}, 1, recomputes=True) - RESERVED_BYTES
+    needed = peak_gpu_bytes(spec, {}, 1, recomputes=True) - CUDA_OVERHEAD_BYTES
     assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
 
 
@@ -121,7 +121,7 @@ def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
         with tracker:
             network(torch.empty(images, 3, 224, 224))
     subject = {member.subject_key: declared(encoder, width, 224, images)}
-    needed = gpu_bytes(replace(member.evaluation, batch=images), subject, 1) - RESERVED_BYTES
+    needed = peak_gpu_bytes(replace(member.evaluation, batch=images), subject, 1) - CUDA_OVERHEAD_BYTES
     found = float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
     assert found <= needed * 1.05, (found, needed)
     assert needed <= found * 2, (found, needed)
@@ -134,9 +134,9 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     Of the transfer datasets, Food-101 has the most images, and Birdsnap the most classes. The test uses a twentieth of
     the images, features and classes, so that each side of every matrix is 20 times shorter.
     """
-    facts, encoder = DATASETS[dataset], costs().encoders["resnet50_x1"]
+    facts, encoder = DATASETS[dataset], read_network_costs().encoders["resnet50_x1"]
     member = next(one for one in expand("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
-    needed = gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - RESERVED_BYTES
+    needed = peak_gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
     monkeypatch.setattr(solver, "ROWS", solver.ROWS // 20)
     torch.manual_seed(0)
@@ -154,7 +154,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
 def test_gpus_share_the_images_but_not_the_networks() -> None:
     """Check that each GPU needs memory for all networks, but only for its part of the images."""
     assert isinstance(BYOL, Pretrain)
-    one, eight, sixteen = (gpu_bytes(BYOL, {}, workers) for workers in (1, 8, 16))
+    one, eight, sixteen = (peak_gpu_bytes(BYOL, {}, workers) for workers in (1, 8, 16))
     assert one - eight == pytest.approx(7 * (eight - sixteen) * 2)
     assert eight < 60e9 < one
 
@@ -163,7 +163,10 @@ def test_gpus_share_the_images_but_not_the_networks() -> None:
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
 def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
     """Check that a compiled update keeps as many bytes for its backward pass as experiments/costs.yaml says."""
-    images, size = 4, min(costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96))
+    images, size = (
+        4,
+        min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96)),
+    )
     spec, ranks = declared(encoder, width, size, images, precision="float32"), Ranks.join(images, images)
     state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, 1_281_167)
     compile_networks(state, "aot_eager_decomp_partition")  # this compiler back end generates no kernels
@@ -179,4 +182,6 @@ def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
     with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):
         update(state, plan, 1, views, ranks)
     found = sum(tensor.untyped_storage().nbytes() for place, tensor in kept.items() if place not in ours)
-    assert found / (2 * images) == pytest.approx(costs().encoders[f"{encoder}_x{width}"].kept_bytes[size], rel=0.1)
+    assert found / (2 * images) == pytest.approx(
+        read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes[size], rel=0.1
+    )

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from harness.config.expand import expand
-from harness.planning.cost_model import Scale, costs
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds, read_network_costs
+from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.tracking.runs_folder import Runs
 
 
 def plan_of(runs: Runs, profile: str) -> Plan:
     """Return a plan of Table 5b on H100s in which no run has finished."""
-    return make_plan([expand("5b", profile, seeds=1)], runs, Scale(machine_named("h100", "test")))
+    return make_plan([expand("5b", profile, seeds=1)], runs, MachineSpeeds(find_machine("h100", "test")))
 
 
 def test_imagenet_on_h100s(runs: Runs) -> None:
@@ -37,5 +37,5 @@ def test_imagenet_on_h100s(runs: Runs) -> None:
 
 def test_datasets_in_memory_are_not_listed(runs: Runs) -> None:
     """Check that the plan lists no disk space or CPU cores for the digits dataset, which fits in memory."""
-    assert costs().photographs
+    assert read_network_costs().photographs
     assert plan_of(runs, "laptop").stored() == []

@@ -12,8 +12,8 @@ from harness.config.members import Expansion
 from harness.core.units import format_duration
 from harness.execution.run_observer import RunObserver, RunProgress
 from harness.planning import progress as progress_module
-from harness.planning.plan import Plan, Status
-from harness.planning.progress import Board, Line, lines, progress, title
+from harness.planning.plan import Plan, RunStatus
+from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, read_snapshots, run_title
 from harness.tracking.runs_folder import Runs
 from harness.training.loop import Progress
 
@@ -28,13 +28,13 @@ def seen(done: int, total: int, rate: float) -> RunProgress:
 def test_progress_and_eta_of_a_run(planned: Planning, two_cells: Expansion) -> None:
     """Check the progress and ETA of a run: 300 of 400 updates at 2 per second leave 50 seconds."""
     run = planned(two_cells).runs[0]
-    line = Line(run, "interrupted", seen(300, 400, 2.0))
+    line = RunSnapshot(run, "interrupted", seen(300, 400, 2.0))
     assert (line.share, line.eta_s) == (0.75, 50.0)
-    assert Line(run, "done", None).share == 1.0
-    assert Line(run, "diverged", seen(3, 400, 1.0)).share == 1.0
-    assert Line(run, "missing", seen(400, 400, 1.0)).share == 0.0, "a retired run starts again at 0"
-    assert (Line(run, "missing", None).share, Line(run, "missing", None).eta_s) == (0.0, None)
-    assert Line(run, "interrupted", seen(0, 400, 0.0)).eta_s is None
+    assert RunSnapshot(run, "done", None).share == 1.0
+    assert RunSnapshot(run, "diverged", seen(3, 400, 1.0)).share == 1.0
+    assert RunSnapshot(run, "missing", seen(400, 400, 1.0)).share == 0.0, "a retired run starts again at 0"
+    assert (RunSnapshot(run, "missing", None).share, RunSnapshot(run, "missing", None).eta_s) == (0.0, None)
+    assert RunSnapshot(run, "interrupted", seen(0, 400, 0.0)).eta_s is None
 
 
 def test_durations() -> None:
@@ -46,10 +46,10 @@ def test_the_progress_counts_diverged_and_failed_runs(planned: Planning, two_cel
     """Check that diverged runs count as finished, and that failures are mentioned only if there are any."""
     runs = planned(two_cells).runs
     states = ("done", "diverged", "interrupted", "missing", "missing")
-    mixed = [Line(run, state, None) for run, state in zip(runs, states, strict=True)]
-    assert progress(mixed, 61, None) == "2 of 5 runs finished; elapsed 1:01, ETA unknown"
-    mixed[3] = Line(runs[3], "failed", None)
-    assert progress(mixed, 61, 120) == "2 of 5 runs finished, 1 failed; elapsed 1:01, ETA 2:00"
+    mixed = [RunSnapshot(run, state, None) for run, state in zip(runs, states, strict=True)]
+    assert describe_progress(mixed, 61, None) == "2 of 5 runs finished; elapsed 1:01, ETA unknown"
+    mixed[3] = RunSnapshot(runs[3], "failed", None)
+    assert describe_progress(mixed, 61, 120) == "2 of 5 runs finished, 1 failed; elapsed 1:01, ETA 2:00"
 
 
 def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansion) -> None:
@@ -57,8 +57,8 @@ def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansio
     from dataclasses import replace  # noqa: PLC0415
 
     run = planned(two_cells).runs[0]
-    assert title(run) == "pretrain table5b:byol seed 0"
-    assert title(replace(run, cells=("table5b:byol", "table21:byol"))) == "pretrain table5b:byol (+1) seed 0"
+    assert run_title(run) == "pretrain table5b:byol seed 0"
+    assert run_title(replace(run, cells=("table5b:byol", "table21:byol"))) == "pretrain table5b:byol (+1) seed 0"
 
 
 def test_the_view_reads_the_state_of_runs_from_disk(
@@ -70,7 +70,7 @@ def test_the_view_reads_the_state_of_runs_from_disk(
     RunObserver(runs.folder(plan.runs[0].key), lambda: None).progress(
         Progress(done=1, total=1, seconds=1.0, resumed_at=0)
     )
-    found = lines(plan, runs)
+    found = read_snapshots(plan, runs)
     assert [line.status for line in found] == ["interrupted", *["missing"] * 4]
     assert found[0].seen is not None
 
@@ -78,36 +78,36 @@ def test_the_view_reads_the_state_of_runs_from_disk(
 def test_each_look_reads_few_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each refresh reads only a few runs: first those of this sweep, and over time all others."""
     plan, read = planned(expand("5b", "laptop", seeds=20)), list[str]()
-    begun = {run.key for run in plan.runs[-2 * progress_module.READ_AT_ONCE :]}
-    board = Board(plan, runs, begun)
+    begun = {run.key for run in plan.runs[-2 * progress_module.RUNS_PER_POLL :]}
+    board = ProgressPoller(plan, runs, begun)
 
-    def read_status(_runs: Runs, key: str, _spec: object) -> Status:
+    def read_status(_runs: Runs, key: str, _spec: object) -> RunStatus:
         read.append(key)
         return "running"
 
-    monkeypatch.setattr(progress_module, "status", read_status)
+    monkeypatch.setattr(progress_module, "read_status", read_status)
     for look in (1, 2):
         board.look()
-        assert len(read) == look * progress_module.READ_AT_ONCE
+        assert len(read) == look * progress_module.RUNS_PER_POLL
     assert set(read) == begun
     while len(set(read)) < len(plan.runs):
         board.look()
     assert len(read) < 100 * len(plan.runs)
-    monkeypatch.setattr(progress_module, "status", lambda _, __, ___: "done")
+    monkeypatch.setattr(progress_module, "read_status", lambda _, __, ___: "done")
     assert {line.status for line in board.look(everything=True)} == {"done"}
-    monkeypatch.setattr(progress_module, "status", pytest.fail)
+    monkeypatch.setattr(progress_module, "read_status", pytest.fail)
     board.look(everything=True)
 
 
 def test_the_board_keeps_up_with_short_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the board does not fall behind if six runs begin between two refreshes, and each lasts for five."""
     plan, begun = planned(expand("5b", "laptop", seeds=20)), dict[str, int]()
-    board, now = Board(plan, runs, begun), 0
+    board, now = ProgressPoller(plan, runs, begun), 0
 
-    def read_status(_runs: Runs, key: str, _spec: object) -> Status:
+    def read_status(_runs: Runs, key: str, _spec: object) -> RunStatus:
         return "missing" if key not in begun else "done" if now >= begun[key] + 5 else "running"
 
-    monkeypatch.setattr(progress_module, "status", read_status)
+    monkeypatch.setattr(progress_module, "read_status", read_status)
     for now in range(50):
         begun |= {run.key: now for run in plan.runs[6 * now : 6 * now + 6]}
         board.look()
@@ -120,13 +120,13 @@ def test_a_run_that_makes_no_more_updates_is_named(
     """Check that a frozen run is reported once, but not a run that is only slow, compiling or being scored."""
     run, clock = planned(two_cells).runs[0], [1000.0]
     made = [(0, 0.0), (100, 0.05), (200, 0.05), (400, 0.05)]  # the number of updates, and updates per second
-    monkeypatch.setattr(progress_module, "status", lambda *_: "running")
+    monkeypatch.setattr(progress_module, "read_status", lambda *_: "running")
     monkeypatch.setattr(progress_module, "read_progress", lambda _: seen(made[0][0], 400, made[0][1]))
     monkeypatch.setattr(progress_module.time, "monotonic", lambda: clock[0])
-    board = Board(planned(two_cells), runs, {run.key})
+    board = ProgressPoller(planned(two_cells), runs, {run.key})
     for silent_s, named in ((3600, False), (1900, False), (2100, True), (36000, False)):
         board.look(everything=True)
         clock[0] += silent_s
         board.look(everything=True)
-        assert any(line.startswith(f"{title(run)}: no update for 35:00") for line in board.stuck()) == named
+        assert any(line.startswith(f"{run_title(run)}: no update for 35:00") for line in board.stuck()) == named
         made.pop(0)

@@ -20,7 +20,7 @@ from harness.cli import main
 from harness.config.declarations import project_root
 from harness.config.site_settings import VARIABLES, settings
 from harness.core.errors import ConfigError
-from harness.planning.site import check_built, read_site
+from harness.planning.site import check_tables_writable, read_site
 
 HOME = Path("/somewhere")
 VALUES: dict[str, st.SearchStrategy[Any]] = {
@@ -212,7 +212,7 @@ def test_folders_that_cannot_be_used(tmp_path: Path) -> None:
     with variables(HARNESS_HOME=str(tmp_path / "a?b")), pytest.raises(ConfigError, match="contains a question mark"):
         read_site()
     with pytest.raises(ConfigError, match="because tables are written there"):
-        check_built(tmp_path / "file")
+        check_tables_writable(tmp_path / "file")
 
 
 @pytest.mark.parametrize("named", ["theirs", "theirs/home"])

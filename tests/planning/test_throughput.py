@@ -15,10 +15,10 @@ from harness.config.members import Expansion
 from harness.core.from_dict import structure
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.planning.cost_model import Scale, Speed, cost, costs
-from harness.planning.machines import Machine, machine_named
+from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
+from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import make_plan
-from harness.planning.throughput import device_seconds, speeds
+from harness.planning.throughput import device_seconds, measured_speeds
 from harness.specs.costs import Form
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
@@ -34,7 +34,7 @@ ON_A100: dict[str, Any] = {"environment": {"device": "NVIDIA A100-SXM4-80GB", "t
 @pytest.fixture
 def a100() -> Machine:
     """Return the machine that is named in the records of this test."""
-    return machine_named("a100", "here")
+    return find_machine("a100", "here")
 
 
 def test_speed_is_all_operations_divided_by_all_device_time(
@@ -42,17 +42,19 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 ) -> None:
     """Check that the speed of similar runs is their total number of operations divided by their total device time."""
     first, second, _ = two_cells.members
-    flops = [member.subject.work(costs(), {}).flops for member in (first, second)]
+    flops = [member.subject.work(read_network_costs(), {}).flops for member in (first, second)]
     write(first.subject, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
     write(second.subject, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
-    found = speeds(runs, a100)
+    found = measured_speeds(runs, a100)
     assert list(found) == [Form("pretrain", "resnet_tiny_x1", 16)]
     assert found["pretrain", "resnet_tiny_x1", 16].runs == 2
     assert found["pretrain", "resnet_tiny_x1", 16].tflops == pytest.approx(sum(flops) / 32 / 1e12, rel=1e-12)
     write_spec(runs, first.subject)
     write(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
-    one = speeds(runs, a100)["linear", "resnet_tiny_x1", 16]
-    assert one.tflops == pytest.approx(first.evaluation.work(costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12)
+    one = measured_speeds(runs, a100)["linear", "resnet_tiny_x1", 16]
+    assert one.tflops == pytest.approx(
+        first.evaluation.work(read_network_costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12
+    )
 
 
 def test_the_time_for_compiling_is_not_extrapolated(
@@ -62,7 +64,9 @@ def test_the_time_for_compiling_is_not_extrapolated(
     subject = two_cells.members[0].subject
     assert isinstance(subject, Pretrain)
     write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
-    assert cost(subject, {}, Scale(a100, speeds(runs, a100))).device_hours == pytest.approx(2 / 3600)
+    assert estimate_cost(subject, {}, MachineSpeeds(a100, measured_speeds(runs, a100))).device_hours == pytest.approx(
+        2 / 3600
+    )
 
 
 def test_other_seeds_are_planned_at_the_measured_time(
@@ -72,8 +76,8 @@ def test_other_seeds_are_planned_at_the_measured_time(
     subject = two_cells.members[0].subject
     assert isinstance(subject, Pretrain)
     write(subject, "done", cost={"worker_s": 7200.0}, **ON_A100)
-    scale = Scale(a100, speeds(runs, a100))
-    assert cost(replace(subject, seed=1), {}, scale).device_hours == pytest.approx(2, rel=1e-12)
+    scale = MachineSpeeds(a100, measured_speeds(runs, a100))
+    assert estimate_cost(replace(subject, seed=1), {}, scale).device_hours == pytest.approx(2, rel=1e-12)
     assert make_plan([two_cells], runs, scale).runs[0].cost.device_hours == pytest.approx(2, rel=1e-12)
 
 
@@ -81,7 +85,7 @@ def test_other_seeds_are_planned_at_the_measured_time(
 def test_only_completed_runs_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine, state: str) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
     write(two_cells.members[0].subject, state, cost={"worker_s": 8.0}, **ON_A100)
-    assert speeds(runs, a100) == {}
+    assert measured_speeds(runs, a100) == {}
 
 
 def test_records_that_do_not_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine) -> None:
@@ -97,8 +101,8 @@ def test_records_that_do_not_count(runs: Runs, write: Writing, two_cells: Expans
     damaged = runs.folder("0" * 16) / "record.json"
     damaged.parent.mkdir()
     damaged.write_text("{")
-    assert speeds(runs, a100) == {}
-    assert set(speeds(runs, machine_named("h200", "here"))) == {Form("pretrain", "resnet_tiny_x1", 16)}
+    assert measured_speeds(runs, a100) == {}
+    assert set(measured_speeds(runs, find_machine("h200", "here"))) == {Form("pretrain", "resnet_tiny_x1", 16)}
 
 
 def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: Expansion) -> None:
@@ -106,9 +110,9 @@ def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: Expansion) -> N
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
     cpu = write(two_cells.members[0].subject, "done", environment={"device": "cpu", "threads": 3}, **spent)
     gpu = write(two_cells.members[0].subject, "done", **ON_A100, **spent)
-    assert device_seconds(cpu, machine_named("cpu", "here")) == 24
-    assert device_seconds(gpu, machine_named("a100", "here")) == 8
-    assert device_seconds(gpu, machine_named("cpu", "here")) == 0
+    assert device_seconds(cpu, find_machine("cpu", "here")) == 24
+    assert device_seconds(gpu, find_machine("a100", "here")) == 8
+    assert device_seconds(gpu, find_machine("cpu", "here")) == 0
 
 
 def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: Expansion, a100: Machine) -> None:
@@ -126,13 +130,13 @@ def test_planned_hours_of_measured_runs_add_up(
     tmp_path_factory: pytest.TempPathFactory, tiny: tuple[Pretrain, Linear], seconds: list[float]
 ) -> None:
     """Check that the planned hours of measured runs add up to the hours they really took."""
-    runs, machine = Runs(tmp_path_factory.mktemp("runs")), machine_named("a100", "here")
+    runs, machine = Runs(tmp_path_factory.mktemp("runs")), find_machine("a100", "here")
     specs = [replace(tiny[0], seed=seed) for seed in range(len(seconds))]
     for spec, one in zip(specs, seconds, strict=True):
         facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": plain(spec), "commit": ""}
         runs.write(structure(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
-    scale = Scale(machine, speeds(runs, machine))
-    planned = sum(cost(spec, {}, scale).device_hours for spec in specs)
+    scale = MachineSpeeds(machine, measured_speeds(runs, machine))
+    planned = sum(estimate_cost(spec, {}, scale).device_hours for spec in specs)
     assert planned == pytest.approx(sum(seconds) / 3600, rel=1e-9)
 
 
@@ -145,12 +149,12 @@ def test_executed_runs_are_planned_at_the_time_they_took(
     for spec in (subject, evaluation):
         spent = execute(write_spec(runs, spec), place).cost
         took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.pretrains else 0)
-    cpu = machine_named("cpu", "here")
-    scale = Scale(cpu, speeds(runs, cpu))
+    cpu = find_machine("cpu", "here")
+    scale = MachineSpeeds(cpu, measured_speeds(runs, cpu))
     subjects = {evaluation.subject: subject}
     for spec in (subject, evaluation):
-        assert scale.speed(cost(spec, subjects, scale).form).runs == 1
-        assert cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
+        assert scale.speed(estimate_cost(spec, subjects, scale).form).runs == 1
+        assert estimate_cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
 
 
 def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: Expansion, a100: Machine) -> None:
@@ -167,8 +171,10 @@ def test_all_rehearsed_runs_of_a_form_count(runs: Runs, write: Writing, two_cell
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
         write_spec(rehearsal, spec)
         rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
-    (speed,) = speeds(runs, a100).values()
-    flops = sum(spec.work(costs(), {}).flops / spec.updates for spec in subjects if isinstance(spec, Pretrain))
+    (speed,) = measured_speeds(runs, a100).values()
+    flops = sum(
+        spec.work(read_network_costs(), {}).flops / spec.updates for spec in subjects if isinstance(spec, Pretrain)
+    )
     assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
 
 
@@ -179,4 +185,4 @@ def test_a_rehearsed_logistic_regression_has_no_speed(runs: Runs, write: Writing
     for spec in (member.subject, member.evaluation):
         write_spec(rehearsal, spec)
     rehearsal.write(write(member.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
-    assert speeds(runs, a100) == {}
+    assert measured_speeds(runs, a100) == {}

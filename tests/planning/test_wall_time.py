@@ -12,17 +12,17 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.planning.cost_model import Cost, Scale
-from harness.planning.machines import machine_named
-from harness.planning.plan import Plan, Planned
-from harness.planning.wall_time import EXCHANGE_IMAGES, Cluster, wall_hours
+from harness.planning.cost_model import MachineSpeeds, RunCost
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, PlannedRun
+from harness.planning.wall_time import SYNC_OVERHEAD_IMAGES, GpuAllocation, wall_hours
 from harness.specs.costs import Form
 from harness.specs.linear import Linear
 from harness.tracking.runs_folder import Runs
 
 pytest.importorskip("ray.tune")
-from harness.scheduling.demand import Demand
-from harness.scheduling.retries import Attempts
+from harness.scheduling.demand import ResourceDemand
+from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import Scheduler
 
 MEMBER = expand("5b", "imagenet", seeds=1, cell="byol").members[0]
@@ -30,26 +30,26 @@ MEMBER = expand("5b", "imagenet", seeds=1, cell="byol").members[0]
 CHOICE = expand("8", "imagenet", seeds=1, cell="byol").members[0].evaluation
 
 
-def pretraining(key: str, hours: float) -> Planned:
+def pretraining(key: str, hours: float) -> PlannedRun:
     """Return a run without dependencies."""
-    cost = Cost(Form("pretrain", "resnet50_x1", 224), 0.0, hours, 0)
-    return Planned(key, MEMBER.subject, "missing", (), 0, cost)
+    cost = RunCost(Form("pretrain", "resnet50_x1", 224), 0.0, hours, 0)
+    return PlannedRun(key, MEMBER.subject, "missing", (), 0, cost)
 
 
-def evaluation(key: str, subject: str, hours: float) -> Planned:
+def evaluation(key: str, subject: str, hours: float) -> PlannedRun:
     """Return an evaluation of `subject` that cannot be trained together with other evaluations."""
     spec: Linear = replace(MEMBER.evaluation, subject=subject, seed=int.from_bytes(key.encode()))
-    return Planned(key, spec, "missing", (), 0, Cost(Form("linear", "resnet50_x1", 224), 0.0, hours, 0))
+    return PlannedRun(key, spec, "missing", (), 0, RunCost(Form("linear", "resnet50_x1", 224), 0.0, hours, 0))
 
 
-def choice(key: str, candidates: tuple[str, ...], hours: float) -> Planned:
+def choice(key: str, candidates: tuple[str, ...], hours: float) -> PlannedRun:
     """Return a run that selects the best of `candidates`, and therefore starts after them."""
     spec = replace(CHOICE, candidates=candidates)
-    return Planned(key, spec, "missing", (), 0, Cost(Form("choice", "resnet50_x1", 224), 0.0, hours, 0))
+    return PlannedRun(key, spec, "missing", (), 0, RunCost(Form("choice", "resnet50_x1", 224), 0.0, hours, 0))
 
 
 @st.composite
-def sweeps(draw: st.DrawFn) -> list[Planned]:
+def sweeps(draw: st.DrawFn) -> list[PlannedRun]:
     """Draw random runs of every kind that take whole hours, so that many of them end at the same time."""
     first = [pretraining(f"p{number}", draw(st.integers(1, 6))) for number in range(draw(st.integers(0, 5)))]
     subjects = st.sampled_from([*(run.key for run in first), "finished"])
@@ -63,11 +63,11 @@ def sweeps(draw: st.DrawFn) -> list[Planned]:
     return [*first, *last, *choices]
 
 
-def driven(todo: list[Planned], places: int) -> float:
+def driven(todo: list[PlannedRun], places: int) -> float:
     """Return the time at which the last run ends if the real scheduler assigns a run whenever a slot is free."""
-    plan = Plan("imagenet", tuple(todo), {}, 0, Scale(machine_named("h100", "here")))
-    demands = {run.key: Demand(workers=1, cpus=1, gpu=0.0) for run in todo}
-    nodes, attempts = {"node": {"CPU": float(places)}}, Attempts(Runs(Path()))
+    plan = Plan("imagenet", tuple(todo), {}, 0, MachineSpeeds(find_machine("h100", "here")))
+    demands = {run.key: ResourceDemand(workers=1, cpus=1, gpu=0.0) for run in todo}
+    nodes, attempts = {"node": {"CPU": float(places)}}, RetryCounter(Runs(Path()))
     frontier = Scheduler(
         plan.missing, {"finished"}, lambda run: run.status, demands, lambda: nodes, attempts, pytest.fail
     )
@@ -88,15 +88,15 @@ def driven(todo: list[Planned], places: int) -> float:
 
 
 @given(todo=sweeps(), places=st.integers(1, 4))
-def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[Planned], places: int) -> None:
+def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[PlannedRun], places: int) -> None:
     """Check that the predicted hours equal those of a simulation with the sweep's own scheduler."""
-    assert wall_hours(todo, Cluster(places)) == driven(todo, places)
+    assert wall_hours(todo, GpuAllocation(places)) == driven(todo, places)
 
 
 @given(todo=sweeps(), places=st.integers(1, 4), per_run=st.integers(1, 3), rest=st.integers(0, 2))
-def test_bounds_of_list_scheduling(todo: list[Planned], places: int, per_run: int, rest: int) -> None:
+def test_bounds_of_list_scheduling(todo: list[PlannedRun], places: int, per_run: int, rest: int) -> None:
     """Check the predicted time against lower bounds (longest chain, work per slot) and Graham's upper bound."""
-    cluster = Cluster(places * per_run + min(rest, per_run - 1), per_run)
+    cluster = GpuAllocation(places * per_run + min(rest, per_run - 1), per_run)
     hours = {run.key: cluster.hours_of(run) for run in todo}
     chains: dict[str, float] = {}
     for run in todo:  # each run comes after the runs that it depends on
@@ -111,27 +111,27 @@ def test_bounds_of_list_scheduling(todo: list[Planned], places: int, per_run: in
 def test_evaluations_wait_for_their_pretraining() -> None:
     """Check that a second device stays idle until the only pretraining has ended."""
     todo = [pretraining("p", 10.0), evaluation("a", "p", 2.0), evaluation("b", "p", 3.0)]
-    assert wall_hours(todo, Cluster(2)) == 13
-    assert wall_hours(todo, Cluster(1)) == 15
-    pretraining_exchanges, evaluation_exchanges = 1 + EXCHANGE_IMAGES / 512, 1 + EXCHANGE_IMAGES / 128
-    assert wall_hours(todo, Cluster(16, 8)) == 10 / 8 * pretraining_exchanges + 3 / 8 * evaluation_exchanges
-    assert wall_hours([], Cluster(2)) == 0
+    assert wall_hours(todo, GpuAllocation(2)) == 13
+    assert wall_hours(todo, GpuAllocation(1)) == 15
+    pretraining_exchanges, evaluation_exchanges = 1 + SYNC_OVERHEAD_IMAGES / 512, 1 + SYNC_OVERHEAD_IMAGES / 128
+    assert wall_hours(todo, GpuAllocation(16, 8)) == 10 / 8 * pretraining_exchanges + 3 / 8 * evaluation_exchanges
+    assert wall_hours([], GpuAllocation(2)) == 0
 
 
 def test_a_choice_waits_for_all_its_candidates() -> None:
     """Check that the best candidate is selected as soon as the last unfinished candidate has ended."""
     todo = [evaluation("a", "finished", 2.0), evaluation("b", "finished", 5.0), choice("c", ("a", "b", "old"), 1.0)]
-    assert wall_hours(todo, Cluster(2)) == 6
-    assert wall_hours(todo, Cluster(1)) == 8
+    assert wall_hours(todo, GpuAllocation(2)) == 6
+    assert wall_hours(todo, GpuAllocation(1)) == 8
 
 
 def test_a_run_gets_all_its_devices_at_once() -> None:
     """Check that a run starts only when all its devices are free, and that too few devices for a run are refused."""
     todo = [pretraining(key, 4.0) for key in "abc"]
-    assert wall_hours(todo, Cluster(11, 4)) == 2 * wall_hours(todo[:1], Cluster(4, 4))
-    alone = [wall_hours(todo[:1], Cluster(devices, devices)) for devices in (2, 11, 2)]
-    assert wall_hours(todo, Cluster(11, 2, workers={"b": 11})) == sum(alone), (
+    assert wall_hours(todo, GpuAllocation(11, 4)) == 2 * wall_hours(todo[:1], GpuAllocation(4, 4))
+    alone = [wall_hours(todo[:1], GpuAllocation(devices, devices)) for devices in (2, 11, 2)]
+    assert wall_hours(todo, GpuAllocation(11, 2, workers={"b": 11})) == sum(alone), (
         "b needs all GPUs, so a, b and c run one after another"
     )
     with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by --gpus-per-run or HARNESS_WORKERS"):
-        Cluster(3, 4)
+        GpuAllocation(3, 4)

@@ -12,12 +12,12 @@ import pytest
 
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from harness.planning.gpu_sharing import is_small
-from harness.planning.gpus import Gpus
-from harness.planning.memory_model import gpu_bytes
+from harness.planning.gpu_sharing import is_small_run
+from harness.planning.gpus import ClusterGpus
+from harness.planning.memory_model import peak_gpu_bytes
 from harness.planning.plan import Plan
-from harness.planning.wall_time import Cluster, wall_hours
-from harness.planning.workers import recomputing, workers_of
+from harness.planning.wall_time import GpuAllocation, wall_hours
+from harness.planning.workers import choose_worker_counts, runs_needing_recomputation
 
 Planner = Callable[..., Plan]
 
@@ -25,10 +25,10 @@ Planner = Callable[..., Plan]
 def test_table_5b_gets_eight_gpus(planned: Planner) -> None:
     """Check that Table 5b's updates of 4,096 images get eight GPUs of 80 GB, and that two are refused."""
     plan = planned(expand("5b", "imagenet"))
-    chosen = workers_of(plan, plan.missing, Gpus(8, 80))
+    chosen = choose_worker_counts(plan, plan.missing, ClusterGpus(8, 80))
     assert {chosen[run.key] for run in plan.missing if run.kind == "pretrain"} == {8}
     with pytest.raises(ConfigError) as refused:
-        workers_of(plan, plan.missing, Gpus(2, 80))
+        choose_worker_counts(plan, plan.missing, ClusterGpus(2, 80))
     assert str(refused.value) == (
         "pretrain table5b:byol needs 92 GB on each of 2 GPUs, but each has 80 GB; use more GPUs, or larger ones"
     )
@@ -37,10 +37,12 @@ def test_table_5b_gets_eight_gpus(planned: Planner) -> None:
 def test_requested_workers_are_checked_against_the_memory(planned: Planner) -> None:
     """Check that HARNESS_WORKERS sets the GPUs per run, and is refused if a run would not fit into their memory."""
     plan = planned(expand("5b", "imagenet", seeds=1))
-    assert set(workers_of(plan, plan.missing, Gpus(64, 80), asked=16).values()) == {16}
+    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), asked=16).values()) == {16}
     with pytest.raises(ConfigError, match="needs 181 GB on one GPU, but each has 80 GB"):
-        workers_of(plan, plan.missing, Gpus(64, 80), asked=1)
-    assert set(workers_of(plan, plan.missing, Gpus(64, None), asked=1).values()) == {1}, "nobody knows their memory"
+        choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), asked=1)
+    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, None), asked=1).values()) == {1}, (
+        "nobody knows their memory"
+    )
 
 
 @pytest.mark.parametrize(
@@ -68,19 +70,21 @@ def test_the_choice_against_exhaustive_search(
     fit = [fitting(plan, keys, gpus, memory_gb) for keys in forms.values()]
     if not all(fit):
         with pytest.raises(ConfigError, match="use more GPUs, or larger ones"):
-            workers_of(plan, plan.missing, Gpus(gpus, memory_gb))
+            choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, memory_gb))
         return
-    chosen = workers_of(plan, plan.missing, Gpus(gpus, memory_gb))
-    saving = recomputing(plan, chosen, memory_gb)
+    chosen = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, memory_gb))
+    saving = runs_needing_recomputation(plan, chosen, memory_gb)
 
     def ends(widths: Iterable[int]) -> float:
         workers = {key: width for keys, width in zip(forms.values(), widths, strict=True) for key in keys}
-        return wall_hours(plan.missing, Cluster(gpus, workers=workers, recomputing=saving))
+        return wall_hours(plan.missing, GpuAllocation(gpus, workers=workers, recomputing=saving))
 
     drawn = Random(0)
     few = math.prod(map(len, fit)) <= 1_000
     best = min(map(ends, product(*fit) if few else ([drawn.choice(one) for one in fit] for _ in range(1_000))))
-    assert wall_hours(plan.missing, Cluster(gpus, workers=chosen, recomputing=saving)) <= (1 + slack) * best + 1e-9
+    assert (
+        wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing=saving)) <= (1 + slack) * best + 1e-9
+    )
 
 
 def fitting(plan: Plan, keys: Sequence[str], gpus: int, memory_gb: int) -> list[int]:
@@ -91,7 +95,7 @@ def fitting(plan: Plan, keys: Sequence[str], gpus: int, memory_gb: int) -> list[
     powers = [2**power for power in range(gpus.bit_length())]
     for recomputes in (False, True):
         needed = {
-            each: max(gpu_bytes(plan.specs[key], plan.specs, each, recomputes) for key in keys) for each in powers
+            each: max(peak_gpu_bytes(plan.specs[key], plan.specs, each, recomputes) for key in keys) for each in powers
         }
         if fit := [each for each, most in needed.items() if most <= memory_gb * 1e9]:
             return fit
@@ -102,8 +106,8 @@ def test_a_run_stays_on_one_node_if_possible(planned: Planner) -> None:
     """Check that a run does not span nodes unless its memory requires it."""
     plan = planned(expand("5b", "imagenet", seeds=1))
     pretraining = next(run.key for run in plan.missing if run.kind == "pretrain")
-    assert workers_of(plan, plan.missing, Gpus(24, 141, a_node=6))[pretraining] == 4
-    assert workers_of(plan, plan.missing, Gpus(24, 80, a_node=6))[pretraining] == 8
+    assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 141, a_node=6))[pretraining] == 4
+    assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 80, a_node=6))[pretraining] == 8
 
 
 @pytest.mark.parametrize("table", ["5b", "16", "1b", "9"])
@@ -114,24 +118,24 @@ def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int
     specs = {**plan.subjects, **{run.key: run.spec for run in plan.runs}}
     for memory_gb in (24, 40, 80, 141):
         try:
-            chosen = workers_of(plan, plan.missing, Gpus(gpus, memory_gb))
+            chosen = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, memory_gb))
         except ConfigError:
-            assert any(gpu_bytes(run.spec, specs, gpus, recomputes=True) > memory_gb * 1e9 for run in plan.missing)
+            assert any(peak_gpu_bytes(run.spec, specs, gpus, recomputes=True) > memory_gb * 1e9 for run in plan.missing)
             continue
-        saving = recomputing(plan, chosen, memory_gb)
+        saving = runs_needing_recomputation(plan, chosen, memory_gb)
         for run in plan.missing:
-            assert gpu_bytes(run.spec, specs, chosen[run.key], run.key in saving) <= memory_gb * 1e9
-        ends = wall_hours(plan.missing, Cluster(gpus, workers=chosen, recomputing=saving))
+            assert peak_gpu_bytes(run.spec, specs, chosen[run.key], run.key in saving) <= memory_gb * 1e9
+        ends = wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing=saving))
         for each in (2**power for power in range(gpus.bit_length())):
-            if all(gpu_bytes(run.spec, specs, each) <= memory_gb * 1e9 for run in plan.missing):
-                assert ends <= wall_hours(plan.missing, Cluster(gpus, each)) + 1e-9
+            if all(peak_gpu_bytes(run.spec, specs, each) <= memory_gb * 1e9 for run in plan.missing):
+                assert ends <= wall_hours(plan.missing, GpuAllocation(gpus, each)) + 1e-9
 
 
 def test_small_runs_get_one_gpu(planned: Planner) -> None:
     """Check that small runs get one GPU, because more processes would take longer to start than the run takes."""
     plan = planned(expand("5b", "laptop", seeds=1))
-    assert set(workers_of(plan, plan.missing, Gpus(64, 80)).values()) == {1}
-    assert all(is_small(run, {one.key: one for one in plan.runs}) for run in plan.missing)
+    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80)).values()) == {1}
+    assert all(is_small_run(run, {one.key: one for one in plan.runs}) for run in plan.missing)
 
 
 def test_activations_are_recomputed_only_if_gpus_are_missing(planned: Callable[..., Plan]) -> None:
@@ -139,15 +143,15 @@ def test_activations_are_recomputed_only_if_gpus_are_missing(planned: Callable[.
     plan = planned(expand("5b", "imagenet", seeds=1, cell="byol"))
     pretraining = plan.missing[0].key
     for gpus, saves in ((8, True), (16, False)):
-        workers = workers_of(plan, plan.missing, Gpus(gpus, 40))
+        workers = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, 40))
         assert workers[pretraining] == gpus
-        assert recomputing(plan, workers, 40) == ({pretraining} if saves else set())
+        assert runs_needing_recomputation(plan, workers, 40) == ({pretraining} if saves else set())
     with pytest.raises(ConfigError, match=r"needs 2\d GB on each of 8 GPUs, but each has 16 GB"):
-        workers_of(plan, plan.missing, Gpus(8, 16))
+        choose_worker_counts(plan, plan.missing, ClusterGpus(8, 16))
 
 
 def test_a_choice_that_trains_gets_no_more_gpus_than_its_batch_allows(planned: Planner) -> None:
     """Check that the best segmentation is retrained on at most 16 GPUs, because its batch has only 16 images."""
     plan = planned(expand("4a", "imagenet", 1))
     choices = [run for run in plan.missing if run.kind == "choice"]
-    assert set(workers_of(plan, choices, Gpus(64, 80)).values()) == {16}
+    assert set(choose_worker_counts(plan, choices, ClusterGpus(64, 80)).values()) == {16}

@@ -9,23 +9,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
-from harness.scheduling.capacity import GRAIN, Capacity, Slot, check_fits
-from harness.scheduling.demand import Demand
+from harness.scheduling.capacity import UNITS_PER_CPU_OR_GPU, ClusterCapacity, WorkerSlot, check_demands_fit
+from harness.scheduling.demand import ResourceDemand
 
 Nodes = list[dict[str, float]]
 
 
-def demand(workers: int, threads: int, gpu: float) -> Demand:
+def demand(workers: int, threads: int, gpu: float) -> ResourceDemand:
     """Return the resources that a run requests."""
-    return Demand(workers=workers, cpus=threads, gpu=gpu)
+    return ResourceDemand(workers=workers, cpus=threads, gpu=gpu)
 
 
-def room_of(nodes: Nodes) -> Capacity:
+def room_of(nodes: Nodes) -> ClusterCapacity:
     """Return the capacity of a cluster with the given nodes, which are named 0, 1, 2 and so on."""
-    return Capacity({str(number): node for number, node in enumerate(nodes)})
+    return ClusterCapacity({str(number): node for number, node in enumerate(nodes)})
 
 
-def places(nodes: Nodes, one: Demand) -> int:
+def places(nodes: Nodes, one: ResourceDemand) -> int:
     """Return how many runs that request the same resources fit at the same time."""
     room, found = room_of(nodes), 0
     while room.take(one) is not None:
@@ -80,7 +80,7 @@ def test_workers_are_placed_on_one_node_if_possible() -> None:
     assert nodes_of(room.take(three)) == {"0", "2"}, "the nodes with one and two free slots must be used"
 
 
-def nodes_of(slots: Sequence[Slot] | None) -> set[str]:
+def nodes_of(slots: Sequence[WorkerSlot] | None) -> set[str]:
     """Return the names of the nodes to which the given slots belong."""
     assert slots is not None
     return {slot.node for slot in slots}
@@ -89,7 +89,7 @@ def nodes_of(slots: Sequence[Slot] | None) -> set[str]:
 def test_nodes_join_and_leave() -> None:
     """Check that slots of a dead node disappear, while slots taken on the other nodes stay taken."""
     pair, one = demand(2, 1, 0.0), demand(1, 1, 0.0)
-    room = Capacity({"a": {"CPU": 1.0}, "b": {"CPU": 1.0}})
+    room = ClusterCapacity({"a": {"CPU": 1.0}, "b": {"CPU": 1.0}})
     slots = room.take(pair)
     assert slots is not None
     assert room.follow({"b": {"CPU": 1.0}}) == (1, 0)
@@ -116,7 +116,7 @@ def test_capacity_always_adds_up(data: st.DataObject) -> None:
     those requests that an empty cluster can satisfy.
     """
     living = {f"first-{number}": size for number, size in enumerate(data.draw(st.lists(SIZES, max_size=3)))}
-    room, out = Capacity(living), list[tuple[Slot, ...]]()
+    room, out = ClusterCapacity(living), list[tuple[WorkerSlot, ...]]()
     for step in range(data.draw(st.integers(1, 12))):
         event = data.draw(st.sampled_from(["take", "give", "leave", "join"]))
         if event == "take":
@@ -135,9 +135,9 @@ def test_capacity_always_adds_up(data: st.DataObject) -> None:
         held = [slot for slots in out for slot in slots]
         for name, node in room._nodes.items():
             here = [slot for slot in held if slot.node == name]
-            assert node.cpus == living[name]["CPU"] * GRAIN - sum(slot.cpus for slot in here) >= 0
+            assert node.cpus == living[name]["CPU"] * UNITS_PER_CPU_OR_GPU - sum(slot.cpus for slot in here) >= 0
             for device, free in enumerate(node.devices):
-                assert free == GRAIN - sum(slot.gpu for slot in here if slot.device == device) >= 0
+                assert free == UNITS_PER_CPU_OR_GPU - sum(slot.gpu for slot in here if slot.device == device) >= 0
     for slots in out:
         room.give(slots)
     wanted = data.draw(DEMANDS)
@@ -158,16 +158,16 @@ def test_requests_that_never_fit_are_refused(nodes: Nodes, number: int, threads:
     """Check that a run that can never fit on the nodes is refused, because Ray would wait forever."""
     asked = [demand(1, 1, gpu / 4)] * bool(nodes) + [demand(number, threads, gpu)]
     with pytest.raises(ConfigError, match=rf"asks for {number} workers? .* lower HARNESS_WORKERS or HARNESS_THREADS"):
-        check_fits(nodes, asked)
+        check_demands_fit(nodes, asked)
 
 
 def test_the_refusal_names_the_numbers() -> None:
     """Check that the error for a run that cannot fit names its request, the nodes and how many workers would fit."""
     asked = [demand(8, 4, 1.0), demand(1, 1, 0.25)]
     with pytest.raises(ConfigError) as refusal:
-        check_fits([{"CPU": 32.0, "GPU": 4.0}, {"CPU": 8.0}], asked)
+        check_demands_fit([{"CPU": 32.0, "GPU": 4.0}, {"CPU": 8.0}], asked)
     assert str(refusal.value) == (
         "a run asks for 8 workers of 4 CPU and 1 GPU each, but Ray's nodes have 32 CPU and 4 GPU; 8 CPU and 0 GPU: "
         "room for 4; lower HARNESS_WORKERS or HARNESS_THREADS"
     )
-    check_fits([{"CPU": 32.0, "GPU": 8.0}], asked)
+    check_demands_fit([{"CPU": 32.0, "GPU": 8.0}], asked)

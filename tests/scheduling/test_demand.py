@@ -14,19 +14,19 @@ from harness.config.expand import expand
 from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
-from harness.planning.cost_model import Cost, costs
+from harness.planning.cost_model import RunCost, read_network_costs
 from harness.planning.gpu_sharing import SMALL_UPDATE_FLOPS
-from harness.planning.gpus import GPU_MEMORY, NO_BFLOAT16, Gpus, gpus_of
-from harness.planning.machines import machine_named
-from harness.planning.plan import Plan, Planned
+from harness.planning.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, ClusterGpus, summarize_gpus
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, PlannedRun
 from harness.planning.site import Site, read_site
-from harness.scheduling.demand import Demand, Rehearsed, choices, demands
+from harness.scheduling.demand import RehearsedRuns, ResourceDemand, resource_demands, summarize_demands
 from harness.specs.costs import Form
 from harness.specs.evaluation_data import FrozenData
 from harness.specs.logistic import Logistic, Strengths
 
-WHOLE = Demand(workers=1, cpus=8, gpu=1.0)
-QUARTER = Demand(workers=1, cpus=2, gpu=0.25)
+WHOLE = ResourceDemand(workers=1, cpus=8, gpu=1.0)
+QUARTER = ResourceDemand(workers=1, cpus=2, gpu=0.25)
 
 
 def here(workers: int = 1, gpu_share: float | None = None) -> Site:
@@ -36,28 +36,28 @@ def here(workers: int = 1, gpu_share: float | None = None) -> Site:
 
 
 @pytest.fixture
-def by_kind(planned: Callable[..., Plan]) -> Callable[..., dict[str, set[Demand]]]:
+def by_kind(planned: Callable[..., Plan]) -> Callable[..., dict[str, set[ResourceDemand]]]:
     """Return a function that maps each kind of run in the given tables to the resources that such runs request."""
 
-    def asked(profile: str, *tables: str, gpus: int = 4, place: Site | None = None) -> dict[str, set[Demand]]:
+    def asked(profile: str, *tables: str, gpus: int = 4, place: Site | None = None) -> dict[str, set[ResourceDemand]]:
         plan = planned(*(expand(table, profile, seeds=1) for table in tables))
-        found = demands(plan, place or here(), Gpus(gpus))
+        found = resource_demands(plan, place or here(), ClusterGpus(gpus))
         assert set(found) == {run.key for run in plan.missing}
         return {run.kind: {found[one.key] for one in plan.missing if one.kind == run.kind} for run in plan.missing}
 
     return asked
 
 
-def test_demands_without_gpus(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+def test_demands_without_gpus(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
     """Check that without GPUs, HARNESS_WORKERS applies to all runs except small evaluations, which get one worker."""
-    whole = Demand(workers=2, cpus=8, gpu=0.0)
+    whole = ResourceDemand(workers=2, cpus=8, gpu=0.0)
     one = replace(whole, workers=1)
     assert by_kind("imagenet", "5b", gpus=0) == {"pretrain": {one}, "linear": {one}}
     assert by_kind("imagenet", "5b", gpus=0, place=here(workers=2)) == {"pretrain": {whole}, "linear": {whole}}
     assert by_kind("laptop", "5b", gpus=0, place=here(workers=2)) == {"pretrain": {whole}, "linear": {one}}
 
 
-def test_demands_at_the_paper_s_scale(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+def test_demands_at_the_paper_s_scale(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
     """Check that ImageNet runs get whole GPUs, while ResNet-18 on CIFAR-10 and runs without training share GPUs."""
     assert by_kind("imagenet", "5b") == {"pretrain": {WHOLE}, "linear": {WHOLE}}
     assert by_kind("imagenet", "raft1") == {"pretrain": {QUARTER}, "linear": {QUARTER}}
@@ -65,16 +65,16 @@ def test_demands_at_the_paper_s_scale(by_kind: Callable[..., dict[str, set[Deman
     assert (semi["finetune"], semi["choice"]) == ({WHOLE}, {QUARTER})
 
 
-def test_demands_on_the_digits(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+def test_demands_on_the_digits(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
     """Check that runs on the digits dataset take a quarter of a GPU."""
     asked = by_kind("laptop", "5b", "2a", "16")
     assert set(asked) == {"pretrain", "linear", "finetune", "choice"}
     assert all(found == {QUARTER} for found in asked.values())
 
 
-def test_only_large_runs_get_several_workers(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+def test_only_large_runs_get_several_workers(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
     """Check that HARNESS_WORKERS applies to pretrainings and large evaluations; small ones get one worker."""
-    eight = Demand(workers=8, cpus=8, gpu=1.0)
+    eight = ResourceDemand(workers=8, cpus=8, gpu=1.0)
     semi = by_kind("imagenet", "2a", place=here(workers=8))
     assert semi == {"pretrain": {eight}, "finetune": {eight}, "choice": {QUARTER}}
     assert by_kind("imagenet", "raft1", place=here(workers=8)) == {"pretrain": {eight}, "linear": {QUARTER}}
@@ -84,30 +84,34 @@ def test_the_number_of_workers_without_settings(planned: Callable[..., Plan]) ->
     """Check that by default, GPU memory determines a run's workers, and a node's CPU cores determine their threads."""
     plan = planned(expand("5b", "imagenet", seeds=1))
     nowhere = Path("/nowhere")
-    nodes = [{"CPU": 96.0, "GPU": 8.0, GPU_MEMORY: 80.0}, {"CPU": 8.0}]
-    asked = demands(plan, Site(home=nowhere, data=nowhere, tracking_uri=""), gpus_of(nodes))
-    assert {asked[run.key] for run in plan.missing if run.kind == "pretrain"} == {Demand(workers=8, cpus=12, gpu=1.0)}
-    assert choices(asked.values()) == "runs on 8 GPUs each: 8"
-    assert gpus_of([{"CPU": 2.0}]) == Gpus(0)
-    assert gpus_of([{"CPU": 4.0, "GPU": 8.0}]) == Gpus(8)
-    assert gpus_of([{"CPU": 64.0, "GPU": 4.0, GPU_MEMORY: 42.0}, *nodes]) == Gpus(12, 42.0, cores=12, a_node=4)
+    nodes = [{"CPU": 96.0, "GPU": 8.0, GPU_MEMORY_KEY: 80.0}, {"CPU": 8.0}]
+    asked = resource_demands(plan, Site(home=nowhere, data=nowhere, tracking_uri=""), summarize_gpus(nodes))
+    assert {asked[run.key] for run in plan.missing if run.kind == "pretrain"} == {
+        ResourceDemand(workers=8, cpus=12, gpu=1.0)
+    }
+    assert summarize_demands(asked.values()) == "runs on 8 GPUs each: 8"
+    assert summarize_gpus([{"CPU": 2.0}]) == ClusterGpus(0)
+    assert summarize_gpus([{"CPU": 4.0, "GPU": 8.0}]) == ClusterGpus(8)
+    assert summarize_gpus([{"CPU": 64.0, "GPU": 4.0, GPU_MEMORY_KEY: 42.0}, *nodes]) == ClusterGpus(
+        12, 42.0, cores=12, a_node=4
+    )
 
 
 def test_bfloat16_on_an_old_gpu_is_refused_before_the_sweep(planned: Callable[..., Plan]) -> None:
     """Check that bfloat16 on an old GPU is refused in one sentence before the sweep, and float32 is accepted."""
-    gpus = gpus_of([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 64.0, "GPU": 8.0, NO_BFLOAT16: 8.0}])
+    gpus = summarize_gpus([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 64.0, "GPU": 8.0, NO_BFLOAT16_KEY: 8.0}])
     site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
     expected = r"a GPU does not support bfloat16, .*; set `precision: {value: float32}` .* \(under pretrain, linear\)"
     with pytest.raises(ConfigError, match=expected):
-        demands(planned(expand("5b", "imagenet", seeds=1, cell="byol")), site, gpus)
-    assert demands(planned(expand("5b", "laptop", seeds=1, cell="byol")), site, gpus)
+        resource_demands(planned(expand("5b", "imagenet", seeds=1, cell="byol")), site, gpus)
+    assert resource_demands(planned(expand("5b", "laptop", seeds=1, cell="byol")), site, gpus)
 
 
 def test_the_memory_of_the_plan_s_machine_is_the_default(planned: Callable[..., Plan]) -> None:
     """Check that the GPU memory of the planned machine is assumed if no node reports its own GPU memory."""
     plan = planned(expand("5b", "imagenet", seeds=1, cell="byol"))
-    plan = replace(plan, scale=replace(plan.scale, machine=machine_named("a100", "here")))
-    asked = demands(plan, Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri=""), Gpus(8))
+    plan = replace(plan, scale=replace(plan.scale, machine=find_machine("a100", "here")))
+    asked = resource_demands(plan, Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri=""), ClusterGpus(8))
     assert max(one.workers for one in asked.values()) == 8
 
 
@@ -115,25 +119,25 @@ def test_a_rehearsal_requests_the_resources_of_the_real_runs(planned: Callable[.
     """Check that a rehearsal requests the GPUs of the real runs, so that it finds a lack of memory."""
     whole, once = expand("5b", "imagenet"), expand("5b", "imagenet", seeds=1)
     plan = planned(whole)
-    gpus = Gpus(64, 80.0, cores=12)
+    gpus = ClusterGpus(64, 80.0, cores=12)
     site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
     short = rehearsed([once])
-    asked = Rehearsed(plan, stand_ins(short, [once])).demands(site, gpus)
-    real = demands(plan, site, gpus)
+    asked = RehearsedRuns(plan, stand_ins(short, [once])).demands(site, gpus)
+    real = resource_demands(plan, site, gpus)
     for quick, member in zip(short[0].members, once.members, strict=True):
         assert [asked[key] for key in quick.keys] == [real[key] for key in member.keys]
     finished = replace(plan, runs=tuple(replace(run, status="done") for run in plan.runs))
-    assert Rehearsed(finished, stand_ins(short, [once])).demands(site, gpus) == asked
+    assert RehearsedRuns(finished, stand_ins(short, [once])).demands(site, gpus) == asked
 
 
-def test_runs_share_no_gpu_if_there_are_enough(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+def test_runs_share_no_gpu_if_there_are_enough(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
     """Check that each run gets a whole GPU if there are enough GPUs."""
     assert by_kind("laptop", "5b", gpus=1000) == {"pretrain": {WHOLE}, "linear": {WHOLE}}
 
 
-def test_the_gpu_share_can_be_set(by_kind: Callable[..., dict[str, set[Demand]]]) -> None:
+def test_the_gpu_share_can_be_set(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
     """Check that HARNESS_GPU_SHARE applies to every run on one worker, whatever its size."""
-    half = Demand(workers=1, cpus=4, gpu=0.5)
+    half = ResourceDemand(workers=1, cpus=4, gpu=0.5)
     assert by_kind("imagenet", "5b", gpus=1000, place=here(gpu_share=0.5)) == {"pretrain": {half}, "linear": {half}}
     assert by_kind("laptop", "5b", place=here(gpu_share=1.0)) == {"pretrain": {WHOLE}, "linear": {WHOLE}}
 
@@ -150,7 +154,7 @@ def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: s
         read_site()
 
 
-def frozen(encoder: str) -> Planned:
+def frozen(encoder: str) -> PlannedRun:
     """Return a planned logistic regression on an encoder's features of 224-pixel images."""
     data = FrozenData(
         dataset="food101",
@@ -171,14 +175,14 @@ def frozen(encoder: str) -> Planned:
         data=data,
         strengths=Strengths(count=45, low=1e-6, high=1e5),
     )
-    return Planned(encoder, spec, "missing", (), 0, Cost(Form("logistic", encoder, 224), 1e15, 1.0, 0))
+    return PlannedRun(encoder, spec, "missing", (), 0, RunCost(Form("logistic", encoder, 224), 1e15, 1.0, 0))
 
 
 def test_evaluations_of_a_frozen_encoder_share_a_gpu(planned: Callable[..., Plan]) -> None:
     """Check that evaluations of a frozen ResNet-50 share a GPU, while a ResNet-50 of width 4 needs a whole GPU."""
     names = ("resnet18_x1", "resnet50_x1", "resnet50_x4", "resnet200_x2")
     plan = replace(planned(expand("5b", "imagenet", seeds=1)), runs=tuple(frozen(name) for name in names))
-    assert demands(plan, here(), Gpus(2)) == {
+    assert resource_demands(plan, here(), ClusterGpus(2)) == {
         "resnet18_x1": QUARTER,
         "resnet50_x1": QUARTER,
         "resnet50_x4": WHOLE,
@@ -193,7 +197,7 @@ def test_runs_that_share_a_gpu_fit_into_it_together(
     """Check that transfer evaluations on Pets, which need 5.4 GB each, only share a GPU with enough memory for all."""
     plan = planned(expand("3", "imagenet", seeds=1))
     plan = replace(plan, runs=tuple(run for run in plan.runs if run.kind == "logistic" and run.dataset == "pets"))
-    assert {one.gpu for one in demands(plan, here(), Gpus(1, memory_gb)).values()} == {share}
+    assert {one.gpu for one in resource_demands(plan, here(), ClusterGpus(1, memory_gb)).values()} == {share}
 
 
 def test_a_choice_that_trains_gets_the_share_of_a_training(planned: Callable[..., Plan]) -> None:
@@ -201,9 +205,9 @@ def test_a_choice_that_trains_gets_the_share_of_a_training(planned: Callable[...
     plan = planned(expand("2a", "imagenet", seeds=1))
     (first, *_) = [run for run in plan.runs if run.kind == "choice"]
     again = replace(first, spec=replace(first.spec, retrain="train+valid"))
-    assert demands(plan, here(), Gpus(2))[first.key] == QUARTER
+    assert resource_demands(plan, here(), ClusterGpus(2))[first.key] == QUARTER
     changed = replace(plan, runs=tuple(again if run is first else run for run in plan.runs))
-    assert demands(changed, here(), Gpus(2))[first.key] == WHOLE
+    assert resource_demands(changed, here(), ClusterGpus(2))[first.key] == WHOLE
 
 
 @pytest.mark.parametrize(
@@ -223,6 +227,6 @@ def test_small_updates_need_little_memory(encoder: str, size: int) -> None:
         network(images)
     maps = {one.untyped_storage()._cdata: one for one in kept.values() if one.dim() == 4 and len(one) == len(images)}
     image_bytes = sum(4 * one.numel() for one in maps.values()) / len(images)
-    forward = costs().encoders[f"{encoder}_x1"].multiply_adds[size]
+    forward = read_network_costs().encoders[f"{encoder}_x1"].multiply_adds[size]
     images_of_update = SMALL_UPDATE_FLOPS / (3 * 2 * forward)
     assert 1e9 < images_of_update * image_bytes < 4e9

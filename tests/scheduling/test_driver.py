@@ -28,7 +28,7 @@ from ray.tune.search import Searcher
 
 from bench.scale import waiting
 from harness.scheduling import driver, ray_cluster, retries, watchdog
-from harness.scheduling.driver import Outcome, sweep
+from harness.scheduling.driver import DriverOutcome, execute_plan
 from harness.scheduling.scheduler import Scheduler
 
 pytestmark = pytest.mark.ray
@@ -58,26 +58,26 @@ def test_an_unreadable_status_is_read_again_later(
     runs: Runs, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run whose status cannot be read counts as running and is checked again later."""
-    monkeypatch.setattr(driver, "status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
+    monkeypatch.setattr(driver, "read_status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
     run = planned(two_cells).runs[0]
-    assert [driver._status_of(runs, run) for _ in range(2)] == ["running", "done"]
+    assert [driver._poll_status(runs, run) for _ in range(2)] == ["running", "done"]
 
 
 @pytest.fixture
 def driven(
     tmp_path: Path, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
-) -> Callable[[Callable[[Scheduler], None]], Outcome]:
+) -> Callable[[Callable[[Scheduler], None]], DriverOutcome]:
     """Return a function `drive(tune)`, which runs a sweep on failing storage and calls `tune` instead of Ray Tune."""
     nodes = {"node": {"CPU": 4.0}}
-    monkeypatch.setattr(driver, "connected", lambda _: nullcontext([*nodes.values()]))
-    monkeypatch.setattr("harness.scheduling.nodes.living", lambda: nodes)
-    monkeypatch.setattr("harness.scheduling.nodes.leaving", set)
-    monkeypatch.setattr(driver, "anchor", lambda: lambda: True)
-    monkeypatch.setattr(driver, "status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
+    monkeypatch.setattr(driver, "connect_and_check_nodes", lambda _: nullcontext([*nodes.values()]))
+    monkeypatch.setattr("harness.scheduling.nodes.alive_nodes", lambda: nodes)
+    monkeypatch.setattr("harness.scheduling.nodes.draining_nodes", set)
+    monkeypatch.setattr(driver, "head_liveness_check", lambda: lambda: True)
+    monkeypatch.setattr(driver, "read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
 
-    def drive(tune: Callable[[Scheduler], None]) -> Outcome:
-        monkeypatch.setattr(driver, "_tune", lambda scheduler, *_: tune(scheduler))
-        return sweep(planned(two_cells), Site(home=tmp_path, data=tmp_path, tracking_uri=""), lambda _: None)
+    def drive(tune: Callable[[Scheduler], None]) -> DriverOutcome:
+        monkeypatch.setattr(driver, "_run_tuner", lambda scheduler, *_: tune(scheduler))
+        return execute_plan(planned(two_cells), Site(home=tmp_path, data=tmp_path, tracking_uri=""), lambda _: None)
 
     return drive
 
@@ -88,14 +88,14 @@ def finish(scheduler: Scheduler) -> None:
         scheduler.on_trial_complete("trial", {"state": "done"})
 
 
-def test_a_finished_sweep_succeeds_despite_storage_errors(driven: Callable[..., Outcome]) -> None:
+def test_a_finished_sweep_succeeds_despite_storage_errors(driven: Callable[..., DriverOutcome]) -> None:
     """Check that a sweep succeeds if all of its runs were reported as done, even if storage fails afterwards."""
     outcome = driven(finish)
     assert (outcome.failed, outcome.skipped) == ((), ())
 
 
 def test_nothing_is_written_into_a_run_that_cannot_be_read(
-    driven: Callable[..., Outcome], runs: Runs, two_cells: Expansion
+    driven: Callable[..., DriverOutcome], runs: Runs, two_cells: Expansion
 ) -> None:
     """Check that nothing is written into the folder of a run whose record is unreadable."""
     folder = runs.folder(two_cells.members[0].subject_key)
@@ -105,7 +105,7 @@ def test_nothing_is_written_into_a_run_that_cannot_be_read(
     assert [path.name for path in folder.iterdir()] == ["record.json"]
 
 
-def test_an_interrupted_sweep_raises_an_error(driven: Callable[..., Outcome]) -> None:
+def test_an_interrupted_sweep_raises_an_error(driven: Callable[..., DriverOutcome]) -> None:
     """Check that a sweep raises KeyboardInterrupt if Ray Tune returns before all runs have ended."""
 
     def stop_early(scheduler: Scheduler) -> None:
@@ -127,8 +127,8 @@ def test_runs_that_always_fail(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Check a sweep in which one run kills its worker, one always raises an error, and one succeeds."""
-    monkeypatch.setattr(retries, "LOST_RETRIES", 1)
-    monkeypatch.setattr(retries, "OWN_RETRIES", 1)
+    monkeypatch.setattr(retries, "LOST_WORKER_RETRIES", 1)
+    monkeypatch.setattr(retries, "ERROR_RETRIES", 1)
     plan = planned(two_cells)
     poison, raising = (run for run in plan.runs if run.kind == "pretrain")
     runs.folder(raising.key).mkdir(parents=True)
@@ -137,7 +137,7 @@ def test_runs_that_always_fail(
     site, said = Site(home=tmp_path, data=data, tracking_uri=""), list[str]()
     killer = Killer(runs.folder(poison.key))
     killer.start()
-    outcome = sweep(plan, site, said.append)
+    outcome = execute_plan(plan, site, said.append)
     killer.over.set()
 
     assert {run.key for run in outcome.failed} == {poison.key, raising.key}
@@ -170,11 +170,11 @@ def test_trials_start_together_and_reuse_processes(
         pending.append(sum(trial.status == "PENDING" for trial in trials))
 
     monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
-    monkeypatch.setattr(watchdog.HangingRuns, "on_step_begin", count)
-    monkeypatch.setattr(driver, "_trial", waiting(0.0))
+    monkeypatch.setattr(watchdog.Watchdog, "on_step_begin", count)
+    monkeypatch.setattr(driver, "_trainable", waiting(0.0))
     monkeypatch.setattr(ray_cluster, "cores", lambda: 4)
     plan = planned(expand("5b", "laptop", seeds=4))
-    outcome = sweep(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
+    outcome = execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
     assert (outcome.failed, outcome.skipped) == ((), ())
     assert max(pending) > 1
     pids = [record.environment["pid"] for run in plan.runs if run.kind == "linear" and (record := runs.read(run.key))]

@@ -20,9 +20,9 @@ from harness.config.expand import expand
 from harness.config.sweeps import stopped_file
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import Plan
-from harness.scheduling.demand import Demand
-from harness.scheduling.early_stopping import searches_of
-from harness.scheduling.retries import Attempts
+from harness.scheduling.demand import ResourceDemand
+from harness.scheduling.early_stopping import make_early_stoppers
+from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import STOPPED, Scheduler
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
@@ -50,15 +50,15 @@ class Driver:
     def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
         """Start the sweep, or start it again as after a crash of its driver."""
         self.plan = plan = self.planned(*(replace(expand("mine", "laptop"), table=name) for name in tables))
-        (self.search,) = searches_of(plan, self.runs, self.said.append)
+        (self.search,) = make_early_stoppers(plan, self.runs, self.said.append)
         self.running: dict[str, dict[str, Any]] = {}
         self.scheduler = Scheduler(
             plan.missing,
             plan.keys() - {run.key for run in plan.missing},
             lambda _: "interrupted",
-            dict.fromkeys(plan.specs, Demand(workers=1, cpus=1, gpu=0.0)),
+            dict.fromkeys(plan.specs, ResourceDemand(workers=1, cpus=1, gpu=0.0)),
             lambda: {"node": {"CPU": float(places)}},
-            Attempts(self.runs),
+            RetryCounter(self.runs),
             pytest.fail,
         )
         self.scheduler.searches = [self.search]

@@ -9,7 +9,7 @@ pytest.importorskip("ray.tune")
 from ray.exceptions import ActorDiedError, NodeDiedError, RayTaskError
 from ray.train.v2._internal.exceptions import WorkerHealthCheckFailedError
 
-from harness.scheduling.failures import is_loss, loss_among
+from harness.scheduling.failures import describe_lost_rank, is_worker_lost
 
 GLOO = RuntimeError("[/pytorch/third_party/gloo/gloo/transport/tcp/pair.cc:547] Connection closed by peer [::1]:1")
 DEAD = WorkerHealthCheckFailedError("a worker is gone", ActorDiedError())
@@ -24,25 +24,27 @@ def raised(error: Exception) -> RayTaskError:
 @pytest.mark.parametrize("error", [ActorDiedError(), NodeDiedError("gone"), DEAD, GLOO, DistBackendError("NCCL")])
 def test_which_errors_are_losses(error: Exception) -> None:
     """Check that errors about dead processes, nodes and connections count as a lost worker, even if wrapped by Ray."""
-    assert is_loss(error)
-    assert is_loss(raised(error))
+    assert is_worker_lost(error)
+    assert is_worker_lost(raised(error))
 
 
 @pytest.mark.parametrize("error", [OWN, RuntimeError("CUDA out of memory"), MemoryError(), OSError(28, "no space")])
 def test_which_errors_are_the_run_s_own(error: Exception) -> None:
     """Check that a run's own errors do not count as a lost worker, even if Ray has wrapped them."""
-    assert not is_loss(error)
-    assert not is_loss(raised(error))
+    assert not is_worker_lost(error)
+    assert not is_worker_lost(raised(error))
 
 
 def test_a_broken_connection_may_follow_from_another_rank_s_error() -> None:
     """Check that a broken connection counts as a lost worker only if no rank raised an error of its own."""
-    assert loss_among({0: GLOO, 1: OWN}) is None
-    assert loss_among({0: OWN}) is None
-    assert "Connection closed" in str(loss_among({0: GLOO}))
-    assert str(loss_among({0: GLOO, 1: DEAD})).startswith("rank 1: its process died: killed, crashed, or out of memory")
+    assert describe_lost_rank({0: GLOO, 1: OWN}) is None
+    assert describe_lost_rank({0: OWN}) is None
+    assert "Connection closed" in str(describe_lost_rank({0: GLOO}))
+    assert str(describe_lost_rank({0: GLOO, 1: DEAD})).startswith(
+        "rank 1: its process died: killed, crashed, or out of memory"
+    )
 
 
 def test_a_dead_rank_may_have_waited_for_another() -> None:
     """Check that the error for a dead rank says that this rank may have waited too long for another rank."""
-    assert str(loss_among({0: DEAD})).endswith("or another rank did not answer in time")
+    assert str(describe_lost_rank({0: DEAD})).endswith("or another rank did not answer in time")

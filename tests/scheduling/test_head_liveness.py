@@ -11,7 +11,7 @@ import pytest
 
 pytest.importorskip("ray.tune")
 from harness.scheduling import head_liveness
-from harness.scheduling.head_liveness import HeadWatchdog
+from harness.scheduling.head_liveness import HeadMonitor
 
 
 def lost_after(answers: Iterable[bool], monkeypatch: pytest.MonkeyPatch) -> int | None:
@@ -26,10 +26,10 @@ def lost_after(answers: Iterable[bool], monkeypatch: pytest.MonkeyPatch) -> int 
         return answer is not False
 
     lost = threading.Event()
-    monkeypatch.setattr(head_liveness, "EVERY_SECONDS", 0.0)
-    monkeypatch.setattr(head_liveness, "LOST_SECONDS", 30.0)
+    monkeypatch.setattr(head_liveness, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(head_liveness, "HEAD_TIMEOUT_S", 30.0)
     monkeypatch.setattr(head_liveness, "time", SimpleNamespace(monotonic=lambda: clock_s[0]))
-    with HeadWatchdog(there, lambda: (lost.set(), over.set())):
+    with HeadMonitor(there, lambda: (lost.set(), over.set())):
         assert over.wait(60)
     return looks[0] if lost.is_set() else None
 
@@ -50,16 +50,16 @@ def test_a_head_that_accepts_connections_is_alive() -> None:
         server.bind(("127.0.0.1", 0))
         server.listen()
         address = f"127.0.0.1:{server.getsockname()[1]}"
-        assert head_liveness.answers(address)
-    assert not head_liveness.answers(address)
+        assert head_liveness.accepts_connections(address)
+    assert not head_liveness.accepts_connections(address)
 
 
 def test_the_shutdown_after_a_sweep_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the shutdown of Ray after a sweep is not reported as the loss of the head node."""
-    monkeypatch.setattr(head_liveness, "EVERY_SECONDS", 0.01)
-    monkeypatch.setattr(head_liveness, "LOST_SECONDS", 0.0)
+    monkeypatch.setattr(head_liveness, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr(head_liveness, "HEAD_TIMEOUT_S", 0.0)
     over, lost = threading.Event(), threading.Event()
-    watchdog = HeadWatchdog(lambda: not over.is_set(), lost.set)
+    watchdog = HeadMonitor(lambda: not over.is_set(), lost.set)
     with watchdog:
         pass
     over.set()

@@ -9,16 +9,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.planning.plan import Plan, Planned, Status
-from harness.scheduling.demand import Demand
+from harness.planning.plan import Plan, PlannedRun, RunStatus
+from harness.scheduling.demand import ResourceDemand
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
 
-from harness.planning.cost_model import Scale
-from harness.planning.machines import machine_named
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
 from harness.scheduling import scheduler
-from harness.scheduling.retries import Attempts
+from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import Scheduler
 from harness.tracking.runs_folder import Runs
 from tests.planning.test_wall_time import sweeps
@@ -32,7 +32,7 @@ class Cluster:
 
     def __init__(self, gpus: int, draw: st.DataObject) -> None:
         self.free = [1.0] * gpus
-        self.waiting: dict[str, Demand] = {}
+        self.waiting: dict[str, ResourceDemand] = {}
         self.going: dict[str, list[tuple[int, float]]] = {}
         self._draw = draw
 
@@ -64,34 +64,38 @@ class Cluster:
 
 
 @st.composite
-def packed(draw: st.DrawFn) -> tuple[list[Planned], dict[str, Demand], int]:
+def packed(draw: st.DrawFn) -> tuple[list[PlannedRun], dict[str, ResourceDemand], int]:
     """Draw random runs, the resources that they request, and a number of GPUs that is enough for each single run."""
     todo = draw(sweeps())
     gpus = draw(st.integers(1, 4))
     several = draw(st.integers(1, gpus))
     share = draw(st.sampled_from(SHARES))
-    large, small = Demand(workers=several, cpus=1, gpu=1.0), Demand(workers=1, cpus=1, gpu=share)
+    large, small = ResourceDemand(workers=several, cpus=1, gpu=1.0), ResourceDemand(workers=1, cpus=1, gpu=share)
     return todo, {run.key: draw(st.sampled_from([large, small])) for run in todo}, gpus
 
 
 @given(drawn=packed(), data=st.data())
-def test_every_run_gets_its_turn(drawn: tuple[list[Planned], dict[str, Demand], int], data: st.DataObject) -> None:
+def test_every_run_gets_its_turn(
+    drawn: tuple[list[PlannedRun], dict[str, ResourceDemand], int], data: st.DataObject
+) -> None:
     """Check that all runs end, that no run starts without free resources, and that no run overtakes another.
 
     While a run waits in Ray because no single GPU has enough free capacity, the scheduler suggests only runs that
     request the same resources.
     """
     todo, demands, gpus = drawn
-    plan = Plan("imagenet", tuple(todo), {}, 0, Scale(machine_named("h100", "here")))
-    cluster, trials = Cluster(gpus, data), dict[str, Planned]()
+    plan = Plan("imagenet", tuple(todo), {}, 0, MachineSpeeds(find_machine("h100", "here")))
+    cluster, trials = Cluster(gpus, data), dict[str, PlannedRun]()
     done = {"finished"}
 
-    def look(run: Planned) -> Status:
+    def look(run: PlannedRun) -> RunStatus:
         return "running" if any(trials[trial].key == run.key for trial in cluster.going) else "missing"
 
     nodes = {"node": {"CPU": 100.0, "GPU": float(gpus)}}
-    searcher = Scheduler(plan.missing, {"finished"}, look, demands, lambda: nodes, Attempts(Runs(Path())), pytest.fail)
-    with mock.patch.object(scheduler, "LOOK_SECONDS", 0.0):
+    searcher = Scheduler(
+        plan.missing, {"finished"}, look, demands, lambda: nodes, RetryCounter(Runs(Path())), pytest.fail
+    )
+    with mock.patch.object(scheduler, "STATUS_POLL_INTERVAL_S", 0.0):
         while (answer := searcher.suggest(str(len(trials)))) != Searcher.FINISHED:
             if answer is None:
                 cluster.place()
@@ -100,7 +104,7 @@ def test_every_run_gets_its_turn(drawn: tuple[list[Planned], dict[str, Demand], 
                 searcher.on_trial_complete(ended, {"state": "done"})
                 done.add(trials[ended].key)
                 continue
-            demand = Demand(**answer["demand"])
+            demand = ResourceDemand(**answer["demand"])
             assert set(cluster.waiting.values()) <= {demand}
             run = next(run for run in todo if run.key == answer["key"])
             out_before = {run.key for run in trials.values()}
@@ -122,7 +126,7 @@ class Coming:
     def __init__(self, gpus: int, draw: st.DataObject) -> None:
         self.names = iter(range(10_000))
         self.free = {str(next(self.names)): 1.0 for _ in range(gpus)}
-        self.waiting: dict[str, Demand] = {}
+        self.waiting: dict[str, ResourceDemand] = {}
         self.going: dict[str, list[tuple[str, float]]] = {}
         self._draw = draw
 
@@ -163,26 +167,29 @@ class Coming:
 
 @given(drawn=packed(), data=st.data())
 def test_every_run_gets_its_turn_while_nodes_join_and_leave(
-    drawn: tuple[list[Planned], dict[str, Demand], int], data: st.DataObject
+    drawn: tuple[list[PlannedRun], dict[str, ResourceDemand], int], data: st.DataObject
 ) -> None:
     """Check that every run ends exactly once although nodes die, as long as some nodes come back."""
     todo, demands, gpus = drawn
-    plan = Plan("imagenet", tuple(todo), {}, 0, Scale(machine_named("h100", "here")))
-    cluster, trials, said = Coming(gpus, data), dict[str, Planned](), list[str]()
+    plan = Plan("imagenet", tuple(todo), {}, 0, MachineSpeeds(find_machine("h100", "here")))
+    cluster, trials, said = Coming(gpus, data), dict[str, PlannedRun](), list[str]()
     done, deaths = list[str](), data.draw(st.integers(0, 4))
 
-    def look(run: Planned) -> Status:
+    def look(run: PlannedRun) -> RunStatus:
         return "running" if any(trials[trial].key == run.key for trial in cluster.going) else "interrupted"
 
-    attempts = Attempts(Runs(Path()))
+    attempts = RetryCounter(Runs(Path()))
     searcher = Scheduler(plan.missing, {"finished"}, look, demands, lambda: cluster.living, attempts, said.append)
-    with mock.patch.object(scheduler, "LOOK_SECONDS", 0.0), mock.patch.object(scheduler, "NODES_SECONDS", 0.0):
+    with (
+        mock.patch.object(scheduler, "STATUS_POLL_INTERVAL_S", 0.0),
+        mock.patch.object(scheduler, "NODE_POLL_INTERVAL_S", 0.0),
+    ):
         for _ in range(STEPS):
             answer = searcher.suggest(str(len(trials)))
             if answer == Searcher.FINISHED:
                 break
             if isinstance(answer, dict):
-                cluster.waiting[str(len(trials))] = Demand(**answer["demand"])
+                cluster.waiting[str(len(trials))] = ResourceDemand(**answer["demand"])
                 trials[str(len(trials))] = next(run for run in todo if run.key == answer["key"])
                 continue
             cluster.place()

@@ -9,7 +9,7 @@ import pytest
 
 pytest.importorskip("ray.tune")
 from harness.scheduling import placement_groups
-from harness.scheduling.ray_cluster import joined
+from harness.scheduling.ray_cluster import connect_to_ray
 
 
 @pytest.mark.ray
@@ -26,13 +26,13 @@ def test_the_places_of_a_dead_process_are_released(monkeypatch: pytest.MonkeyPat
         def start(self) -> Any:
             return reserve()
 
-    monkeypatch.setattr(placement_groups.AbandonedPlaces, "EVERY_SECONDS", 0.0)
-    with joined(None):
+    monkeypatch.setattr(placement_groups.PlacementGroupCleanup, "EVERY_SECONDS", 0.0)
+    with connect_to_ray(None):
         dead, alive = Controller.remote(), Controller.remote()
         groups = [*ray.get([dead.start.remote(), alive.start.remote()]), reserve()]
         assert all(group.wait(120) for group in groups)
         ray.kill(dead)
         while ray.util.placement_group_table(groups[0])["state"] != "REMOVED":
-            placement_groups.AbandonedPlaces().on_step_begin(0, [])
+            placement_groups.PlacementGroupCleanup().on_step_begin(0, [])
             time.sleep(0.05)
         assert [ray.util.placement_group_table(group)["state"] for group in groups[1:]] == ["CREATED", "CREATED"]

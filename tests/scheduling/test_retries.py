@@ -25,8 +25,8 @@ from ray import cloudpickle
 from ray.exceptions import ActorDiedError, RayActorError
 
 from harness.scheduling import retries
-from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError
-from harness.scheduling.retries import Attempts, Noting
+from harness.scheduling.failures import PlacementError, UnsuitableNodeError, WorkerLostError
+from harness.scheduling.retries import FailureCallback, RetryCounter
 from tests.scheduling.test_failures import OWN, raised
 
 Tiny = tuple[Pretrain, Linear]
@@ -43,10 +43,10 @@ def begun(write: Write, tiny: Tiny, runs: Runs) -> str:
 
 def test_own_errors_and_losses_are_counted_separately(runs: Runs, begun: str) -> None:
     """Check that after ten lost workers, a run can still fail three times by its own errors."""
-    tried = Attempts(runs)
-    for _ in range(retries.LOST_RETRIES):
+    tried = RetryCounter(runs)
+    for _ in range(retries.LOST_WORKER_RETRIES):
         tried.note(begun, ActorDiedError())
-    for _ in range(retries.OWN_RETRIES):
+    for _ in range(retries.ERROR_RETRIES):
         tried.note(begun, raised(OWN))
     assert not tried.spent(begun)
     tried.note(begun, raised(OWN))
@@ -56,8 +56,8 @@ def test_own_errors_and_losses_are_counted_separately(runs: Runs, begun: str) ->
 
 def test_a_run_that_always_loses_its_worker_fails(runs: Runs, begun: str) -> None:
     """Check that a run that loses its worker every time is recorded as failed, with the reason."""
-    tried = Attempts(runs)
-    for _ in range(retries.LOST_RETRIES + 1):
+    tried = RetryCounter(runs)
+    for _ in range(retries.LOST_WORKER_RETRIES + 1):
         assert not tried.spent(begun)
         tried.note(begun, ActorDiedError())
     assert tried.spent(begun)
@@ -72,13 +72,13 @@ def test_a_run_that_always_loses_its_worker_fails(runs: Runs, begun: str) -> Non
 
 def test_losses_are_counted_anew_after_progress(runs: Runs, begun: str) -> None:
     """Check that the count of lost workers restarts after each new checkpoint, so that long runs survive preemption."""
-    tried, folder = Attempts(runs), runs.folder(begun) / "checkpoints"
+    tried, folder = RetryCounter(runs), runs.folder(begun) / "checkpoints"
     folder.mkdir()
-    for step in range(3 * retries.LOST_RETRIES):
+    for step in range(3 * retries.LOST_WORKER_RETRIES):
         (folder / f"checkpoint-{step:09d}.pt").touch()
         tried.note(begun, ActorDiedError())
         assert not tried.spent(begun)
-    for _ in range(retries.LOST_RETRIES):
+    for _ in range(retries.LOST_WORKER_RETRIES):
         tried.note(begun, ActorDiedError())
     assert tried.spent(begun)
 
@@ -87,9 +87,9 @@ def test_an_attempt_without_a_free_slot_does_not_count(runs: Runs, begun: str) -
     """Check that waiting for CPUs and GPUs uses up no retries in the first hour, and is reported once."""
     said: list[str] = []
     minutes = itertools.count()
-    tried = Attempts(runs, say=said.append, clock=lambda: 30.0 * next(minutes))
-    for _ in range(3 * retries.LOST_RETRIES):
-        tried.note(begun, raised(UnplacedError("no room")))
+    tried = RetryCounter(runs, say=said.append, clock=lambda: 30.0 * next(minutes))
+    for _ in range(3 * retries.LOST_WORKER_RETRIES):
+        tried.note(begun, raised(PlacementError("no room")))
     assert not tried.spent(begun)
     assert not (runs.base(begun) / "attempts.jsonl").exists()
     assert [begun in line and "no room" in line for line in said] == [True]
@@ -98,10 +98,10 @@ def test_an_attempt_without_a_free_slot_does_not_count(runs: Runs, begun: str) -
 def test_a_run_without_a_free_slot_fails_in_the_end(runs: Runs, begun: str) -> None:
     """Check that each hour of waiting for CPUs and GPUs counts as a lost worker, so that the waiting ends."""
     hours = itertools.count()
-    tried = Attempts(runs, say=[].append, clock=lambda: retries.UNPLACED_SECONDS * next(hours))
-    for _ in range(retries.LOST_RETRIES + 1):
+    tried = RetryCounter(runs, say=[].append, clock=lambda: retries.PLACEMENT_TIMEOUT_S * next(hours))
+    for _ in range(retries.LOST_WORKER_RETRIES + 1):
         assert not tried.spent(begun)
-        tried.note(begun, raised(UnplacedError("no room")))
+        tried.note(begun, raised(PlacementError("no room")))
     assert tried.spent(begun)
     assert tried.failure_reason(begun).startswith("no room (attempt 11;")
 
@@ -109,9 +109,9 @@ def test_a_run_without_a_free_slot_fails_in_the_end(runs: Runs, begun: str) -> N
 def test_each_attempt_is_recorded(runs: Runs, begun: str, hold: Callable[[str], Attempt]) -> None:
     """Check that time, node, cause and error of each attempt are recorded, and that a later sweep adds to this list."""
     attempt = hold(begun)
-    Attempts(runs).note(begun, raised(LostError("rank 1: its node died")))
+    RetryCounter(runs).note(begun, raised(WorkerLostError("rank 1: its node died")))
     attempt.release()
-    Attempts(runs).note(begun, raised(OWN))
+    RetryCounter(runs).note(begun, raised(OWN))
     lines = [json.loads(line) for line in (runs.base(begun) / "attempts.jsonl").read_text().splitlines()]
     assert [(line["fault"], line["what"]) for line in lines] == [
         ("node or worker", "rank 1: its node died"),
@@ -124,7 +124,7 @@ def test_each_attempt_is_recorded(runs: Runs, begun: str, hold: Callable[[str], 
 def test_the_record_s_error_takes_precedence_over_ray_s(runs: Runs, tiny: Tiny, write: Write) -> None:
     """Check that the reported reason for a failure is the error in the run's record, not the error that Ray reports."""
     key = write(tiny[0], "failed", error="DiskFullError: no space is left").key
-    tried = Attempts(runs)
+    tried = RetryCounter(runs)
     tried.note(key, raised(OWN))
     assert tried.failure_reason(key).startswith("DiskFullError: no space is left (attempt 1;")
 
@@ -132,7 +132,7 @@ def test_the_record_s_error_takes_precedence_over_ray_s(runs: Runs, tiny: Tiny, 
 def test_a_storage_error_does_not_lose_an_attempt(runs: Runs, begun: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a storage error while an attempt is recorded neither ends the sweep nor loses the attempt."""
     stale = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
-    tried = Attempts(runs)
+    tried = RetryCounter(runs)
     with monkeypatch.context() as storage:
         for look in ("read_bytes", "glob"):
             storage.setattr(Path, look, stale)
@@ -150,8 +150,8 @@ def test_errors_of_tune_s_trials_are_recorded(runs: Runs, begun: str, tmp_path: 
     trial: Any = SimpleNamespace(
         config={"key": begun}, pickled_error_file=str(error) if kept else None, error_file=str(words)
     )
-    tried = Attempts(runs)
-    Noting(tried, pytest.fail, pytest.fail).on_trial_error(0, [trial], trial)
+    tried = RetryCounter(runs)
+    FailureCallback(tried, pytest.fail, pytest.fail).on_trial_error(0, [trial], trial)
     what = "its process died" if kept else "the runtime environment could not be made"
     assert tried.failure_reason(begun).startswith(what)
     line = json.loads((runs.base(begun) / "attempts.jsonl").read_text())
@@ -161,11 +161,11 @@ def test_errors_of_tune_s_trials_are_recorded(runs: Runs, begun: str, tmp_path: 
 def test_an_unsuitable_node_is_refused(runs: Runs, begun: str, tmp_path: Path) -> None:
     """Check that the sweep learns of such a node from the error alone, and that the run loses none of its retries."""
     error, refused, said = tmp_path / "error.pkl", list[str](), list[str]()
-    error.write_bytes(cloudpickle.dumps(raised(UnsuitableError("node b has no folder /data", "b1"))))
+    error.write_bytes(cloudpickle.dumps(raised(UnsuitableNodeError("node b has no folder /data", "b1"))))
     trial: Any = SimpleNamespace(config={"key": begun}, pickled_error_file=str(error))
-    tried = Attempts(runs, say=said.append)
+    tried = RetryCounter(runs, say=said.append)
     for _ in range(20):
-        Noting(tried, pytest.fail, refused.append).on_trial_error(0, [trial], trial)
+        FailureCallback(tried, pytest.fail, refused.append).on_trial_error(0, [trial], trial)
     assert set(refused) == {"b1"}
     assert not tried.spent(begun)
     assert ["node b has no folder /data" in line for line in said] == [True]

@@ -10,18 +10,18 @@ import pytest
 
 from harness.config.expand import expand
 from harness.config.members import Expansion
-from harness.planning.plan import Plan, Planned, Status, subject_of
+from harness.planning.plan import Plan, PlannedRun, RunStatus, subject_of
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
 
 from harness.scheduling import scheduler
-from harness.scheduling.demand import Demand
-from harness.scheduling.driver import _finished
+from harness.scheduling.demand import ResourceDemand
+from harness.scheduling.driver import _satisfied_dependencies
 from harness.scheduling.scheduler import Scheduler
 
 Planning = Callable[..., Plan]
-ONE = Demand(workers=1, cpus=1, gpu=0.0)
+ONE = ResourceDemand(workers=1, cpus=1, gpu=0.0)
 
 
 class Tries:
@@ -41,8 +41,8 @@ class Tries:
 class Tune:
     """A replacement for Ray Tune, which asks the scheduler for runs and reports how their trials end."""
 
-    def __init__(self, plan: Plan, finished: set[str], demand: Demand = ONE) -> None:
-        self.on_disk: dict[str, Status] = {}
+    def __init__(self, plan: Plan, finished: set[str], demand: ResourceDemand = ONE) -> None:
+        self.on_disk: dict[str, RunStatus] = {}
         self.living = {"node": {"CPU": float(len(plan.missing))}}
         self.tries, self.said, self.unneeded = Tries(), list[str](), list[str]()
         self.frontier = Scheduler(
@@ -56,7 +56,7 @@ class Tune:
             self.unneeded.append,
         )
         self.runs = {run.key: run for run in plan.runs}
-        self.started: list[Planned] = []
+        self.started: list[PlannedRun] = []
         self.answers: list[dict[str, Any]] = []
 
     def ask(self) -> Any:
@@ -68,14 +68,14 @@ class Tune:
         self.started.append(self.runs[answer["key"]])
         return self.started[-1]
 
-    def end(self, run: Planned, state: str | None) -> None:
+    def end(self, run: PlannedRun, state: str | None) -> None:
         """Report that a run has ended with `state` or, if `state` is None, with an error in its last attempt."""
         if state is None:
             self.tries.no_more.add(run.key)
             self.on_disk[run.key] = "failed"
         self.end_attempt(run, state)
 
-    def end_attempt(self, run: Planned, state: str | None) -> None:
+    def end_attempt(self, run: PlannedRun, state: str | None) -> None:
         """Report that the latest trial of a run has ended with `state` or, if `state` is None, with an error."""
         trial = str(len(self.started) - 1 - self.started[::-1].index(run))
         self.frontier.on_trial_complete(trial, {"state": state} if state else None, error=state is None)
@@ -213,23 +213,23 @@ def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, w
     write(cell.members[0].candidates[0], "diverged")
     write(cell.members[0].candidates[1], "done")
     plan = planned(cell)
-    tune = Tune(plan, _finished(plan))
+    tune = Tune(plan, _satisfied_dependencies(plan))
     choice = tune.ask()
     assert choice.kind == "choice"
     tune.end(choice, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.frontier.skipped == []
     write(cell.members[0].subject, "diverged")
-    assert cell.members[0].subject_key not in _finished(planned(cell))
+    assert cell.members[0].subject_key not in _satisfied_dependencies(planned(cell))
 
 
 def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a sweep waits for a run that another sweep is executing, and neither repeats it nor gives it up."""
-    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
     theirs = tune.ask()
-    tune.end(theirs, scheduler.ELSEWHERE)
+    tune.end(theirs, scheduler.RUNNING_ELSEWHERE)
     tune.on_disk[theirs.key] = "running"
-    while isinstance(ours := tune.ask(), Planned):
+    while isinstance(ours := tune.ask(), PlannedRun):
         assert subject_of(ours.spec) != theirs.key
         tune.end(ours, "done")
     assert ours is None, "the other sweep still executes this run"
@@ -242,11 +242,11 @@ def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("left", ["interrupted", "missing"])
-def test_a_run_of_a_dead_sweep_is_taken_over(tune: Tune, monkeypatch: pytest.MonkeyPatch, left: Status) -> None:
+def test_a_run_of_a_dead_sweep_is_taken_over(tune: Tune, monkeypatch: pytest.MonkeyPatch, left: RunStatus) -> None:
     """Check that a run is taken over if the sweep that was executing it has died."""
-    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
     theirs = tune.ask()
-    tune.end(theirs, scheduler.ELSEWHERE)
+    tune.end(theirs, scheduler.RUNNING_ELSEWHERE)
     tune.on_disk[theirs.key] = left
     assert tune.ask() == theirs
 
@@ -294,7 +294,7 @@ def test_the_companion_of_a_failed_run_gets_its_own_trial(paired: Tune) -> None:
 
 def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that if a node dies, its run is executed again as soon as the run's lease has expired."""
-    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
     first = tune.ask()
     tune.on_disk[first.key] = "running"
     tune.end_attempt(first, None)
@@ -302,7 +302,7 @@ def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, mon
     assert first not in others
     for run in others:
         tune.end(run, "done")
-    while isinstance(run := tune.ask(), Planned):
+    while isinstance(run := tune.ask(), PlannedRun):
         assert subject_of(run.spec) != first.key
         tune.end(run, "done")
     assert run is None, "the lease has not expired yet"
@@ -314,9 +314,9 @@ def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, mon
 
 
 @pytest.mark.parametrize("left", ["failed", "interrupted", "missing"])
-def test_a_run_gets_all_its_attempts_and_no_more(tune: Tune, monkeypatch: pytest.MonkeyPatch, left: Status) -> None:
+def test_a_run_gets_all_its_attempts_and_no_more(tune: Tune, monkeypatch: pytest.MonkeyPatch, left: RunStatus) -> None:
     """Check that a run is retried until no attempt is left, and is then reported as failed."""
-    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
     first = tune.ask()
     tune.on_disk[first.key] = left
     for _ in range(3):
@@ -331,9 +331,9 @@ def test_a_run_gets_all_its_attempts_and_no_more(tune: Tune, monkeypatch: pytest
 
 def test_a_run_that_failed_in_another_sweep_is_not_repeated(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a run that failed in another sweep is not repeated in this one."""
-    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
     theirs = tune.ask()
-    tune.end_attempt(theirs, scheduler.ELSEWHERE)
+    tune.end_attempt(theirs, scheduler.RUNNING_ELSEWHERE)
     tune.on_disk[theirs.key] = "failed"
     assert tune.ask() != theirs
     assert tune.frontier.failed == [theirs]
@@ -343,10 +343,10 @@ def test_a_run_that_fits_on_no_node_waits_for_one(
     planned: Planning, two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run that fits on no node waits while others run, is reported once, and starts on a new node."""
-    monkeypatch.setattr(scheduler, "NODES_SECONDS", 0.0)
+    monkeypatch.setattr(scheduler, "NODE_POLL_INTERVAL_S", 0.0)
     plan = planned(two_cells)
     tune = Tune(plan, {key for key, subject in plan.subjects.items() if subject.kind == "random"})
-    pair = Demand(workers=2, cpus=1, gpu=0.0)
+    pair = ResourceDemand(workers=2, cpus=1, gpu=0.0)
     large = next(run for run in plan.missing if run.kind == "pretrain")
     tune.frontier._demands[large.key] = pair
     tune.on_disk = dict.fromkeys(tune.runs, "running")

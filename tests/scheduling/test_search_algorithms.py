@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from harness.config.search_space import Range, Search, space
 from harness.core.errors import ConfigError
-from harness.scheduling.search_algorithms import AT_ONCE, next_combinations
+from harness.scheduling.search_algorithms import OPTUNA_PROPOSALS_PER_ROUND, next_combinations
 
 pytest.importorskip("ray.tune")
 
@@ -63,7 +63,7 @@ def test_optuna_learns_from_scores() -> None:
         search = Search(over=RATE, algorithm=algorithm)  # type: ignore[arg-type]  # both are allowed
         tried: list[tuple[dict[str, Any], float | None]] = []
         while new := next_combinations(search, tried, 64 - len(tried)):
-            assert algorithm == "random" or len(new) == AT_ONCE
+            assert algorithm == "random" or len(new) == OPTUNA_PROPOSALS_PER_ROUND
             tried += [(one, -abs(math.log(one["optimizer.base_lr"]))) for one in new]  # 1 is the best value
         distance[algorithm] = -np.median([score for _, score in tried[-32:]])
     assert distance["optuna"] < distance["random"] / 2

@@ -18,11 +18,11 @@ from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, Wo
 
 from harness.execution.context import RunContext
 from harness.scheduling import trial
-from harness.scheduling.demand import Demand
-from harness.scheduling.failures import LostError, UnplacedError, UnsuitableError
-from harness.scheduling.nodes import refuse
-from harness.scheduling.scheduler import ELSEWHERE, STOPPED, reserved
-from harness.scheduling.versions import versions
+from harness.scheduling.demand import ResourceDemand
+from harness.scheduling.failures import PlacementError, UnsuitableNodeError, WorkerLostError
+from harness.scheduling.nodes import exclude_node
+from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED, trial_resources
+from harness.scheduling.versions import package_versions
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import BusyError, TakenOverError
@@ -30,25 +30,25 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import Runs
 from harness.training.loop import Stopped
 
-QUARTER = Demand(workers=1, cpus=2, gpu=0.25)
-CORES = Demand(workers=1, cpus=2, gpu=0.0)
-EIGHT = Demand(workers=8, cpus=4, gpu=1.0)
+QUARTER = ResourceDemand(workers=1, cpus=2, gpu=0.25)
+CORES = ResourceDemand(workers=1, cpus=2, gpu=0.0)
+EIGHT = ResourceDemand(workers=8, cpus=4, gpu=1.0)
 
 
-def config(demand: Demand) -> dict[str, Any]:
+def config(demand: ResourceDemand) -> dict[str, Any]:
     """Return a trial's configuration as the scheduler suggests it."""
     return {"key": "k", "demand": asdict(demand), "one_node": False, "companions": ["c"], "rung_update": None}
 
 
 def test_which_resources_a_trial_reserves() -> None:
     """Check that a trial reserves the resources of a single worker; for several workers, Ray Train reserves them."""
-    assert reserved(config(QUARTER)).required_resources == {"CPU": 2, "GPU": 0.25}
-    assert reserved(config(CORES)).required_resources == {"CPU": 2}
-    assert set(reserved(config(EIGHT)).required_resources) == {"memory"}
-    assert reserved(config(QUARTER)) == reserved(config(QUARTER)), (
+    assert trial_resources(config(QUARTER)).required_resources == {"CPU": 2, "GPU": 0.25}
+    assert trial_resources(config(CORES)).required_resources == {"CPU": 2}
+    assert set(trial_resources(config(EIGHT)).required_resources) == {"memory"}
+    assert trial_resources(config(QUARTER)) == trial_resources(config(QUARTER)), (
         "Tune reuses a process only if the resources are equal"
     )
-    assert reserved(config(QUARTER)) != reserved(config(CORES))
+    assert trial_resources(config(QUARTER)) != trial_resources(config(CORES))
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_which_resources_a_trial_reserves() -> None:
     [(QUARTER, True, "cuda:0"), (QUARTER, False, "cpu"), (CORES, True, "cpu"), (CORES, False, "cpu")],
 )
 def test_a_trial_uses_the_device_of_its_demand(
-    monkeypatch: pytest.MonkeyPatch, demand: Demand, cuda: bool, device: str
+    monkeypatch: pytest.MonkeyPatch, demand: ResourceDemand, cuda: bool, device: str
 ) -> None:
     """Check that a trial uses the requested device and frees GPU memory afterwards, even if the run fails."""
     places: list[RunContext] = []
@@ -80,10 +80,10 @@ def test_a_trial_uses_the_device_of_its_demand(
     monkeypatch.setattr(trial.tune, "report", reported.append)
     place = RunContext(runs="r", data="d", commit="c")
     for _ in range(3):
-        trial.trial(config(demand), place, "scratch")
+        trial.run_trial(config(demand), place, "scratch")
     with pytest.raises(RuntimeError, match="it failed"):
-        trial.trial(config(demand), place, "scratch")
-    assert [one["state"] for one in reported] == ["done", ELSEWHERE, STOPPED]
+        trial.run_trial(config(demand), place, "scratch")
+    assert [one["state"] for one in reported] == ["done", RUNNING_ELSEWHERE, STOPPED]
     assert {(one.device, one.threads, one.gpu_share) for one in places} == {(device, demand.cpus, demand.gpu)}
     assert emptied == ([1, 2, 3, 4] if device == "cuda:0" else [])
 
@@ -119,7 +119,7 @@ def test_workers_are_packed_on_one_node_if_possible(
     reported: list[dict[str, str]], one_node: bool, strategy: str
 ) -> None:
     """Check that all workers are placed on one node if they fit there, and that Ray Train does not retry."""
-    trial.trial(config(EIGHT) | {"one_node": one_node}, RunContext(runs="r", data="d", commit="c"), "/scratch")
+    trial.run_trial(config(EIGHT) | {"one_node": one_node}, RunContext(runs="r", data="d", commit="c"), "/scratch")
     assert reported == [{"state": "done"}]
     scaling, run = Trainer.asked["scaling_config"], Trainer.asked["run_config"]
     assert (scaling.placement_strategy, scaling.num_workers) == (strategy, 8)
@@ -134,9 +134,9 @@ DEAD = WorkerHealthCheckFailedError("gone", ActorDiedError())
     ("ends", "comes_to"),
     [
         (WorkerGroupError("", {0: Stopped(7), 1: GLOO}), STOPPED),
-        (WorkerGroupError("", {0: TakenOverError("taken"), 1: GLOO}), ELSEWHERE),
-        (WorkerGroupError("", {0: GLOO, 1: DEAD}), LostError),
-        (ControllerError(WorkerGroupStartupTimeoutError(8)), UnplacedError),
+        (WorkerGroupError("", {0: TakenOverError("taken"), 1: GLOO}), RUNNING_ELSEWHERE),
+        (WorkerGroupError("", {0: GLOO, 1: DEAD}), WorkerLostError),
+        (ControllerError(WorkerGroupStartupTimeoutError(8)), PlacementError),
         (WorkerGroupError("", {0: GLOO, 1: ValueError("a batch of 3")}), TrainingFailedError),
     ],
 )
@@ -154,11 +154,11 @@ def test_how_errors_of_ranks_are_interpreted(
     monkeypatch.setattr(Trainer, "ends", ends)
     asked, place = config(EIGHT) | {"key": key}, RunContext(runs=str(runs.path), data="d", commit="c")
     if isinstance(comes_to, str):
-        trial.trial(asked, place, "/scratch")
+        trial.run_trial(asked, place, "/scratch")
         assert reported == [{"state": comes_to}]
     else:
         with pytest.raises(comes_to):
-            trial.trial(asked, place, "/scratch")
+            trial.run_trial(asked, place, "/scratch")
     record = runs.read(key)
     assert record is not None
     own = comes_to is TrainingFailedError
@@ -167,20 +167,22 @@ def test_how_errors_of_ranks_are_interpreted(
 
 def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Check that no run starts on a node that will be shut down, has other versions, or lacks the shared folders."""
-    monkeypatch.setattr(trial, "own_node", lambda: "a1")
+    monkeypatch.setattr(trial, "current_node_id", lambda: "a1")
     monkeypatch.setattr(trial, "execute", lambda *_: pytest.fail("the run started"))
-    place = RunContext(runs="r", data=".", commit="c", stop=str(tmp_path / "stop"), versions=versions())
+    place = RunContext(runs="r", data=".", commit="c", stop=str(tmp_path / "stop"), versions=package_versions())
     unsuitable = {
         r"has torch .* instead of 0\.0\.1; install the same": replace(place, versions={"torch": "0.0.1"}),
         "has no folder /no/data; mount": replace(place, data="/no/data"),
         "has no folder /no/home; mount": replace(place, stop="/no/home/stop"),
     }
     for problem, there in unsuitable.items():
-        with pytest.raises(UnsuitableError, match=problem) as caught:
-            trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), there, "scratch")
+        with pytest.raises(UnsuitableNodeError, match=problem) as caught:
+            trial.run_trial(config(ResourceDemand(workers=1, cpus=1, gpu=0.0)), there, "scratch")
         assert caught.value.node == "a1"
-    refuse(place.stop, "a1")
-    assert reserved(config(CORES), place.stop) != reserved(config(CORES)), "Ray must be told to avoid the node"
+    exclude_node(place.stop, "a1")
+    assert trial_resources(config(CORES), place.stop) != trial_resources(config(CORES)), (
+        "Ray must be told to avoid the node"
+    )
     (tmp_path / "stop-a1").touch()
-    with pytest.raises(UnplacedError, match="will soon be shut down"):
-        trial.trial(config(Demand(workers=1, cpus=1, gpu=0.0)), place, "scratch")
+    with pytest.raises(PlacementError, match="will soon be shut down"):
+        trial.run_trial(config(ResourceDemand(workers=1, cpus=1, gpu=0.0)), place, "scratch")

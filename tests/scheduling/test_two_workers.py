@@ -25,7 +25,7 @@ from harness.tracking.runs_folder import Runs
 from harness.tracking.spec_file import write_spec
 
 pytest.importorskip("ray.tune")
-from harness.scheduling.driver import sweep
+from harness.scheduling.driver import execute_plan
 
 PHOTOS = "pets-stand-in"  # a dataset of JPEGs with many sizes, which FFCV reads
 WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distributed.py uses 1e-8
@@ -59,7 +59,7 @@ def test_two_workers_make_the_same_updates_as_one(
     )
     plan = planned(replace(two_cells, cells=(member.cell,), members=(member,)))
     said = list[str]()
-    outcome = sweep(plan, Site(home=runs.path.parent, data=data, tracking_uri="", workers=2), said.append)
+    outcome = execute_plan(plan, Site(home=runs.path.parent, data=data, tracking_uri="", workers=2), said.append)
     assert (outcome.failed, outcome.skipped) == ((), ()), said
 
     alone = Runs(tmp_path / "alone")

@@ -22,23 +22,23 @@ from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")
 from harness.scheduling import watchdog
-from harness.scheduling.ray_cluster import joined
-from harness.scheduling.watchdog import LOOK_SECONDS, HangingRuns, kill_process
+from harness.scheduling.ray_cluster import connect_to_ray
+from harness.scheduling.watchdog import POLL_INTERVAL_S, Watchdog, kill_process
 
 
 def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[str], Attempt]) -> None:
     """Check that a process is ended an hour after its last update, but neither before its first nor after its last."""
     folder, now = hold("run").folder, [0.0]
     killed, said = list[Owner](), list[str]()
-    hanging = HangingRuns(runs, said.append, killed.append, lambda: now[0])
+    hanging = Watchdog(runs, said.append, killed.append, lambda: now[0])
     trials = [SimpleNamespace(status=status, config={"key": "run"}) for status in ("TERMINATED", "RUNNING")]
 
     def wait(hours: float, done: int) -> int:
         """Let a run that has made `done` of 100 updates make no more for some hours; return how often it was ended."""
         seen = RunProgress(done=done, total=100, updates_per_s=1.0, spent_s=0.0, time_unix_s=0.0)
         (folder / "progress.json").write_text(json.dumps(asdict(seen)))
-        for _ in range(round(hours * 3600 / LOOK_SECONDS)):
-            now[0] += LOOK_SECONDS
+        for _ in range(round(hours * 3600 / POLL_INTERVAL_S)):
+            now[0] += POLL_INTERVAL_S
             os.utime(folder / LEASE, (now[0], now[0]))
             hanging.on_step_begin(0, trials)
         return len(killed)
@@ -76,11 +76,11 @@ def test_a_process_that_does_not_renew_its_lease_is_ended(
     if scoring:
         seen = RunProgress(done=100, total=100, updates_per_s=1.0, spent_s=0.0, time_unix_s=0.0)
         (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen)))
-    hanging = HangingRuns(runs, said.append, killed.append, lambda: now[0])
+    hanging = Watchdog(runs, said.append, killed.append, lambda: now[0])
 
     def look(times: int) -> list[Owner]:
         for _ in range(times):
-            now[0] += 100 * LOOK_SECONDS  # only the number of looks counts
+            now[0] += 100 * POLL_INTERVAL_S  # only the number of looks counts
             hanging.on_step_begin(0, [SimpleNamespace(status="RUNNING", config={"key": "run"})])
         return killed
 
@@ -96,7 +96,7 @@ def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.Monkey
     """Check that shared storage is asked about two runs a second on average, however large the cluster is."""
     now, read = [0.0], list[object]()
     monkeypatch.setattr(watchdog, "read_owner", read.append)
-    hanging = HangingRuns(runs, pytest.fail, pytest.fail, lambda: now[0])
+    hanging = Watchdog(runs, pytest.fail, pytest.fail, lambda: now[0])
     trials = [SimpleNamespace(status="RUNNING", config={"key": "run"})] * running
     for now[0] in range(4000):
         hanging.on_step_begin(0, trials)
@@ -107,7 +107,7 @@ def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.Monkey
 @pytest.mark.soak
 def test_ray_ends_a_frozen_process_on_its_node() -> None:
     """Check that the node that a lease names ends a process that was stopped and is never continued."""
-    with joined(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
+    with connect_to_ray(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)
         kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
         assert process.wait(60) == -signal.SIGKILL

@@ -13,7 +13,7 @@ import pytest
 pytest.importorskip("ray")
 import ray
 
-from harness.scheduling.ray_cluster import connected
+from harness.scheduling.ray_cluster import connect_and_check_nodes
 
 pytestmark = pytest.mark.ray
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.ray
 @pytest.fixture(scope="module", autouse=True)
 def local_ray() -> Iterator[None]:
     """Start a local Ray as a sweep does, and compute something to make sure that its processes have started."""
-    with connected(None):
+    with connect_and_check_nodes(None):
         assert ray.get(ray.remote(lambda: 1).remote()) == 1
         yield
 

@@ -9,9 +9,9 @@ import pytest
 from harness.config.expand import expand
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.planning.cost_model import Scale, cost
-from harness.planning.machines import machine_named
-from harness.planning.memory_model import gpu_bytes
+from harness.planning.cost_model import MachineSpeeds, estimate_cost
+from harness.planning.machines import find_machine
+from harness.planning.memory_model import peak_gpu_bytes
 from harness.specs.knn import Knn
 from harness.specs.pretraining import Pretrain
 from harness.tracking.runs_folder import Runs
@@ -38,11 +38,11 @@ def test_the_cost_at_the_papers_scale() -> None:
     """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
     (member,) = expand("neighbours", "imagenet", cell="byol").members
     assert isinstance(member.subject, Pretrain)
-    scale = Scale(machine_named("a100", "here"))
-    pretraining, evaluation = (cost(spec, member.specs, scale) for spec in (member.subject, member.evaluation))
+    scale = MachineSpeeds(find_machine("a100", "here"))
+    pretraining, evaluation = (estimate_cost(spec, member.specs, scale) for spec in (member.subject, member.evaluation))
     assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
     bank = 1_271_158 * 2048 * 2  # the features of the training images, in bfloat16
-    assert bank < gpu_bytes(member.evaluation, member.specs, 1) < 16e9
+    assert bank < peak_gpu_bytes(member.evaluation, member.specs, 1) < 16e9
 
 
 def test_the_record_of_an_untrained_encoder(runs: Runs, data: Path) -> None:

@@ -14,7 +14,7 @@ from harness.config.members import Expansion
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.planning.plan import status
+from harness.planning.plan import read_status
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
@@ -41,8 +41,8 @@ def test_retiring_an_encoder_retires_its_evaluations(
     retired = retire(runs, mine.subject_key, "wrong data")
     assert {record.key for record in retired} == {mine.subject_key, mine.evaluation_key}
     for member, expected in ((mine, "missing"), (other, "done")):
-        assert status(runs, member.subject_key, member.subject) == expected
-        assert status(runs, member.evaluation_key, member.evaluation) == expected
+        assert read_status(runs, member.subject_key, member.subject) == expected
+        assert read_status(runs, member.evaluation_key, member.evaluation) == expected
     record = runs.read(mine.subject_key)
     assert record is not None
     assert record.error == "wrong data"
@@ -65,7 +65,7 @@ def test_retiring_a_candidate_retires_the_choice(runs: Runs, write: Callable[...
         write(spec, "done")
     first, second = (run_key(candidate) for candidate in member.candidates)
     assert {record.key for record in retire(runs, first, "wrong")} == {first, member.evaluation_key}
-    assert status(runs, second, member.candidates[1]) == "done"
+    assert read_status(runs, second, member.candidates[1]) == "done"
     assert {record.key for record in retire(runs, member.subject_key, "wrong")} == set(member.keys)
 
 

@@ -14,7 +14,7 @@ from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.knn import online_images, online_knn
 from harness.models.resnet import ResNet
-from harness.planning.cost_model import costs
+from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.training.distributed import Ranks
 from harness.training.pretraining import MEASUREMENTS, Pretraining
@@ -56,7 +56,10 @@ def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
 @pytest.mark.parametrize("profile", [name for name in profile_names() if read_profile(name)[0].machine != "cpu"])
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     """Check by the planner's costs that all measurements need less than 1 % of any pretraining on GPUs."""
-    specs, known = {m.pretraining for table in table_ids() for m in expand(table, profile, seeds=1).members}, costs()
+    specs, known = (
+        {m.pretraining for table in table_ids() for m in expand(table, profile, seeds=1).members},
+        read_network_costs(),
+    )
     for spec in (one for one in specs if one and one.objective.name != "supervised"):
         work, facts = spec.work(known, {}), DATASETS[spec.data.dataset]
         encoder, forward = known.encoder(work.form)

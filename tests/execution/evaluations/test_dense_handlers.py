@@ -12,9 +12,9 @@ from harness.config.expand import declared_cells, expand
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
-from harness.planning.cost_model import Scale
-from harness.planning.machines import machine_named
-from harness.planning.plan import make_plan, status
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
+from harness.planning.plan import make_plan, read_status
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import CandidateSpec
@@ -86,13 +86,15 @@ def test_a_diverged_segmentation_does_not_delay_the_choice(runs: Runs, place: Ru
     record = ended(runs, place, data, wild)
     assert record.state == "diverged"
     assert isinstance(wild, CandidateSpec)
-    assert status(runs, record.key, wild) == "diverged"
+    assert read_status(runs, record.key, wild) == "diverged"
     assert member.evaluation.needs == tuple(run_key(candidate) for candidate in member.candidates)
 
 
 def test_candidates_are_planned_before_their_choices(runs: Runs) -> None:
     """Check that the best segmentation is selected right after its candidates, and check the numbers of updates."""
-    plan = make_plan([expand("4a", "laptop", 1), expand("4b", "laptop", 1)], runs, Scale(machine_named("cpu", "here")))
+    plan = make_plan(
+        [expand("4a", "laptop", 1), expand("4b", "laptop", 1)], runs, MachineSpeeds(find_machine("cpu", "here"))
+    )
     kinds = [run.kind for run in plan.runs]
     assert kinds.count("pretrain") == 2
     assert {kind: kinds.count(kind) for kind in ("segmentation", "choice", "detection", "depth")} == {

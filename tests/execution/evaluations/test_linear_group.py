@@ -22,7 +22,7 @@ from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.models.resnet import ResNet
-from harness.planning.machines import machine_named
+from harness.planning.machines import find_machine
 from harness.planning.throughput import device_seconds
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
@@ -392,5 +392,5 @@ def test_the_time_of_a_shared_pass_is_divided(
     assert passed_s > 50
     assert first.cost["worker_s"] + second.cost["worker_s"] == pytest.approx(passed_s, rel=0.2)
     assert first.cost["companions_worker_s"] == pytest.approx(first.cost["worker_s"], rel=0.2)
-    took_s = device_seconds(first, machine_named("cpu", "here"))
+    took_s = device_seconds(first, find_machine("cpu", "here"))
     assert took_s == first.cost["worker_s"] + first.cost["companions_worker_s"]

@@ -15,7 +15,7 @@ from harness.execution import run
 from harness.execution.context import RunContext
 from harness.execution.run import DiskFullError, execute
 from harness.execution.run_observer import RunObserver
-from harness.planning.site import check_writable, read_site
+from harness.planning.site import check_site_writable, read_site
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Record
@@ -89,4 +89,4 @@ def test_a_read_only_home(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     monkeypatch.setenv("HARNESS_HOME", str(small / "home"))
     with pytest.raises(ConfigError, match=r"HARNESS_HOME=.* cannot be written \(Read-only file system\)"):
-        check_writable(read_site())
+        check_site_writable(read_site())

@@ -9,7 +9,7 @@ import pytest
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.execution.run_observer import RunObserver
-from harness.planning.plan import status
+from harness.planning.plan import read_status
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking import attempt
@@ -74,10 +74,10 @@ def test_the_status_depends_on_the_lease(
 ) -> None:
     """Check that a run that has begun is `running` while a process works on it, and `interrupted` otherwise."""
     record = write(tiny[0], "running")
-    assert status(runs, record.key, tiny[0]) == "interrupted"
+    assert read_status(runs, record.key, tiny[0]) == "interrupted"
     owner = hold(record.key)
-    assert status(runs, record.key, tiny[0]) == "running"
+    assert read_status(runs, record.key, tiny[0]) == "running"
     owner.release()
-    assert status(runs, record.key, tiny[0]) == "interrupted"
+    assert read_status(runs, record.key, tiny[0]) == "interrupted"
     (runs.folder(record.key) / "record.json").write_text('{"state": "splendid"}')
-    assert status(runs, record.key, tiny[0]) == "unreadable"
+    assert read_status(runs, record.key, tiny[0]) == "unreadable"

@@ -18,7 +18,7 @@ from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.execution.standalone import train
-from harness.planning.plan import status
+from harness.planning.plan import read_status
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
@@ -62,7 +62,7 @@ def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> 
     assert f"stopped at update {at};" in said
     assert "stopped at once" not in said, "the process had time to save its progress"
     assert "the same command resumes" in said
-    assert status(runs, key, spec) == "interrupted"
+    assert read_status(runs, key, spec) == "interrupted"
     assert not list(runs.base(key).rglob("*lease*"))
 
     assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "home", data) == 0
@@ -87,7 +87,7 @@ def test_a_stop_file_ends_a_run(runs: Runs, place: RunContext, tiny: Tiny, tmp_p
         execute(key, replace(place, stop=str(stop), checkpoint_seconds=3600.0))
     assert end.value.step == 1
     assert checkpoints(runs.folder(key)) == ["checkpoint-000000001.pt"]
-    assert status(runs, key, tiny[0]) == "interrupted"
+    assert read_status(runs, key, tiny[0]) == "interrupted"
     assert not (runs.folder(key) / "traceback.txt").exists()
     stop.unlink()
     record = execute(key, replace(place, stop=str(stop)))
@@ -119,7 +119,7 @@ def test_rank_0_stops_all_ranks(runs: Runs, place: RunContext, tiny: Tiny, tmp_p
     assert told[0] == "Stopped"
     assert told[1] != "Stopped"
     assert checkpoints(runs.folder(key)) == ["checkpoint-000000001.pt"]
-    assert status(runs, key, spec) == "interrupted"
+    assert read_status(runs, key, spec) == "interrupted"
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ def test_companions_stop_together(runs: Runs, place: RunContext, tiny: Tiny, tmp
         execute(keys[0], place, keys[1:], lambda: asked[0])
     for key, spec in zip(keys, both, strict=True):
         assert checkpoints(runs.folder(key))[-1] == "checkpoint-000000012.pt"
-        assert status(runs, key, spec) == "interrupted"
+        assert read_status(runs, key, spec) == "interrupted"
     execute(keys[0], place, keys[1:])
     for key, spec in zip(keys, both, strict=True):
         record, alone = runs.read(key), execute(write_spec(other, spec), replace(place, runs=str(other.path)))

@@ -13,7 +13,7 @@ import pytest
 import torch
 
 from bench.step import MOVED, PHASES, busy_ms
-from harness.planning.machines import machine_named
+from harness.planning.machines import find_machine
 from tests.support import CHECKOUT
 
 pytestmark = pytest.mark.timeout(900)
@@ -55,7 +55,7 @@ def test_cost_of_a_compiled_update(gpus: int) -> None:
     if gpus == 1:
         assert roofline_gigabytes("resnet50", 224) == pytest.approx(found["gigabytes"], rel=0.02)
         for name in ("a10", "a100", "l4", "l40s", "h100", "h200"):
-            machine = machine_named(name, "here")
+            machine = find_machine(name, "here")
             assert machine.assumed_precision == "bf16"
             assert machine.assumed_fraction == pytest.approx(0.85 * found[name]["of_peak"], abs=1e-3), name
 
