@@ -19,7 +19,7 @@ from harness.commands.selection import expand_tables, filter_cells, parse_table_
 from harness.config.members import Expansion
 from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
-from harness.execution.run_observer import KILLED
+from harness.execution.context import KILLED
 from harness.planning.gpus import ClusterGpus
 from harness.planning.machines import find_machine_name
 from harness.planning.plan import Plan, PlannedRun

@@ -20,9 +20,9 @@ from harness.specs.base import Declaration, Run, Subject
 from harness.specs.imported import Imported
 from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining_checks import check_pretrain
 from harness.specs.run_key import by_dotted_name, plain, run_key
 from harness.specs.untrained import RandomEncoder
-from harness.specs.validation import check_pretrain
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED = "untrained"

@@ -11,8 +11,9 @@ from torch import Tensor, nn
 from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, DepthTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.metrics.dense import DepthTally
-from harness.evaluation.seal import Scores, Seal, take
+from harness.evaluation.metrics.depth_errors import DepthTally
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores, take
 from harness.methods.supervised import reverse_huber
 from harness.models import norm
 from harness.models.pixel_networks import FILTERS, DepthNetwork

@@ -14,8 +14,9 @@ from harness.core.devices import copied_together
 from harness.data.loading.dense_loader import DenseLoader, draw_uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.metrics.dense import BoxTally
-from harness.evaluation.seal import Scores, Seal, take
+from harness.evaluation.metrics.detection_ap import BoxTally
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores, take
 from harness.models.faster_rcnn import DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
 from harness.specs.detection import Detection

@@ -17,7 +17,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.scorer import Scorer
-from harness.evaluation.seal import held_out
+from harness.evaluation.selection import held_out
 from harness.methods.supervised import flags_loss, supervised_loss
 from harness.models import norm
 from harness.models.byol_networks import Classifier

@@ -6,9 +6,8 @@ training images votes for its class with the weight exp(s / temperature), where 
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 import torch
 from torch import Tensor
@@ -18,17 +17,14 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import NotFiniteError
 from harness.evaluation.linear import frozen
 from harness.evaluation.scorer import Scorer
-from harness.evaluation.seal import Scores, Seal, choose_by_top1
-from harness.models.norm import norms
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores, choose_by_top1
 from harness.models.resnet import ResNet
 from harness.specs.base import Precision
-from harness.specs.datasets import DATASETS
 from harness.specs.knn import Knn
-from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
 
 CHUNK = 1 << 14  # number of training images that are compared at a time, which limits the memory for similarities
-NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining
 
 
 @dataclass(frozen=True)
@@ -100,35 +96,3 @@ def evaluate(spec: Knn, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: S
         raise NotFiniteError(dataset.beton_path(data.train), broken)
     tried = {f"neighbours={k}": k for k in spec.neighbours}
     return choose_by_top1(spec.evaluation, data, tried, classifier.scores, seal, ranks)
-
-
-def online_images(spec: Pretrain) -> int:
-    """Return how many images of a split a measurement during a pretraining uses at most.
-
-    Training on an image costs at least six forward passes. Ten measurements, each on 1/200 as many images as the whole
-    training, therefore cost less than 1 % of it. Very short trainings pay more, so that enough neighbours remain.
-    """
-    facts = DATASETS[spec.data.dataset]
-    return max(10_000, spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid"))
-
-
-def online_knn(
-    spec: Pretrain, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
-) -> Callable[[ResNet], dict[str, float]] | None:
-    """Return a function that measures the held-out accuracies of an encoder during its pretraining.
-
-    The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
-    or no held-out images, call `note` with a message, and return None.
-    """
-    if dataset.facts.record != "class" or not dataset.manifest.counts["valid"]:
-        note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
-        return None
-    dataset = replace(dataset, rehearsal_images=dataset.rehearsal_images or online_images(spec))
-
-    def accuracies(encoder: ResNet) -> dict[str, float]:
-        groups = {id(layer.group): layer.group for layer in norms(encoder)}  # process groups cannot be copied
-        copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
-        classifier = NearestNeighbours(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
-        return classifier.scores("valid", [NEIGHBOURS])[0]
-
-    return accuracies

@@ -22,7 +22,8 @@ from torch import Tensor, nn
 from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.scorer import Scorer
-from harness.evaluation.seal import Scores, Seal, choose_by_top1
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores, choose_by_top1
 from harness.models.resnet import ResNet, initialise
 from harness.specs.base import Precision
 from harness.specs.linear import Linear, LinearData

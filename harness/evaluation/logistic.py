@@ -21,7 +21,8 @@ from harness.evaluation.feature_cache import Features, FeatureStore
 from harness.evaluation.finetune import check_classes
 from harness.evaluation.logistic_regression.solver import Fit
 from harness.evaluation.metrics import classification
-from harness.evaluation.seal import Scores, Seal, SealError, Selection
+from harness.evaluation.seal import Seal, SealError, Selection
+from harness.evaluation.selection import Scores
 from harness.specs.logistic import Logistic, Strengths
 from harness.training import loop
 from harness.training.distributed import from_rank_0

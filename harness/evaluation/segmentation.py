@@ -12,8 +12,9 @@ from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
-from harness.evaluation.metrics.dense import MaskTally
-from harness.evaluation.seal import Scores, Seal, held_out
+from harness.evaluation.metrics.mean_iou import MaskTally
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores, held_out
 from harness.methods.supervised import pixel_loss
 from harness.models import norm
 from harness.models.pixel_networks import FCN

@@ -16,10 +16,12 @@ import torch
 
 from harness.core.devices import device_name, forget_peak, is_accelerator, peak_bytes
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.seal import ScoredTask, Scores, Seal
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import ScoredTask, Scores
 from harness.execution.context import RunContext
 from harness.execution.local_copies import dataset_of
-from harness.execution.run_observer import RehearsalObserver, RunObserver, unguarded
+from harness.execution.rehearsal import RehearsalObserver
+from harness.execution.run_observer import RunObserver, unguarded
 from harness.specs.base import Run
 from harness.specs.run_key import plain
 from harness.tracking.attempt import Attempt, begin

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 
 from harness.core.errors import ConfigError
 
+KILLED = "killed"  # the name of a file that exists once a rehearsal has killed one of its runs on purpose
+
 
 @dataclass(frozen=True, kw_only=True)
 class RunContext:

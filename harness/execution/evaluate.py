@@ -21,12 +21,14 @@ from harness.evaluation.finetune import Finetuning, saved
 from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.logistic import TransferEvaluation
 from harness.evaluation.logistic_regression.solver import fit_path
-from harness.evaluation.seal import Candidate, Scores, Seal, choose, held_out, names
+from harness.evaluation.seal import Seal
 from harness.evaluation.segmentation import SegmentationTraining
+from harness.evaluation.selection import Candidate, Scores, choose, held_out, names
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
 from harness.specs.base import Subject
-from harness.specs.choice import Choice, candidate
+from harness.specs.candidate import candidate
+from harness.specs.choice import Choice
 from harness.specs.depth import Depth
 from harness.specs.detection import Detection
 from harness.specs.finetune import Finetune

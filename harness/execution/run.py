@@ -1,9 +1,5 @@
 """Execute one run in the current process, either in a sweep or for `harness train`.
 
-Evaluations that use the same image features are trained together, so that the encoder computes the features of each
-batch only once. Evaluations that are trained together have the same encoder and the same batches, but may differ in
-loss, learning rates and optimizer. Training evaluations together does not change their results.
-
 This module does not import Ray or MLflow, so that it also works on a machine that has only torch.
 """
 
@@ -21,26 +17,24 @@ import torch
 
 from harness.config.method_file import COPY
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
-from harness.evaluation.knn import online_knn
+from harness.evaluation.online_knn import online_knn
 from harness.evaluation.scorer import Scorer, own_accuracy
 from harness.execution.active_run import ActiveRun, start_run
+from harness.execution.companions import join
 from harness.execution.compile_check import compile_where_proven
 from harness.execution.context import RunContext
 from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import discard_copy
-from harness.execution.run_observer import never_requested, read_progress
+from harness.execution.progress_file import read_progress
+from harness.execution.run_observer import never_requested
 from harness.methods.own_method import OwnMethod
 from harness.models.resnet import recompute
-from harness.specs.base import Run
 from harness.specs.datasets import find_own
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import Attempt, BusyError, TakenOverError
-from harness.tracking.record import FINISHED, Record, RecordError
+from harness.tracking.record import Record
 from harness.tracking.runs_folder import Runs
-from harness.tracking.spec_file import read_spec
 from harness.training import loop
-from harness.training.checkpoint import Checkpoints
-from harness.training.distributed import from_rank_0
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import precision_of, prepare_device
 from harness.training.pretraining import Pretraining, pretraining_task
@@ -166,36 +160,3 @@ def _fail(attempt: Attempt, error: Exception, trace: str) -> None:
     with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
         (attempt.folder / "traceback.txt").write_text(trace, encoding="utf-8")
         attempt.end(attempt.record.ended("failed", time.time(), error=f"{type(error).__name__}: {error}"))
-
-
-def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
-    """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
-
-    A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
-    on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
-    features of earlier updates are not computed again.
-    """
-    started = start_run(key, leader.context, stop_requested) if from_rank_0(lambda: _joins(leader, key)) else None
-    return started if isinstance(started, ActiveRun) else None
-
-
-def _joins(leader: ActiveRun, key: str) -> bool:
-    runs = leader.runs
-    try:
-        known = runs.read(key)
-    except RecordError:  # the user has to look at the damaged record first
-        return False
-    if known is not None and known.state in FINISHED:
-        return False
-    here = _update(runs.folder(key)) if known is not None and known.state != "retired" else 0
-    return here == _update(leader.folder) and read_spec(runs, key, Run).features == leader.spec.features
-
-
-def _update(folder: Path) -> int:
-    """Return the number of the update from which a run would continue."""
-    saved = Checkpoints(folder / "checkpoints", warn=_silent).latest()
-    return 0 if saved is None else saved[0]
-
-
-def _silent(_line: str) -> None:
-    """Ignore the warning about an unreadable checkpoint, because it is given again when the run continues."""

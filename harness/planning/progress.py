@@ -8,7 +8,7 @@ from collections.abc import Container, Iterator
 from dataclasses import dataclass
 
 from harness.core.units import format_duration
-from harness.execution.run_observer import RunProgress, read_progress
+from harness.execution.progress_file import RunProgress, read_progress
 from harness.planning.plan import Plan, PlannedRun, read_status
 from harness.tracking.record import FINISHED
 from harness.tracking.runs_folder import Runs

@@ -13,7 +13,7 @@ import ray
 from ray.tune import Callback
 
 from harness.core.units import format_duration
-from harness.execution.run_observer import read_progress
+from harness.execution.progress_file import read_progress
 from harness.planning.progress import stall_timeout_s
 from harness.scheduling.nodes import pin_to_node
 from harness.tracking.lease import Owner, last_beat, read_owner

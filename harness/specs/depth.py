@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Declaration, Products, Spec, Tuning, neutral
 from harness.specs.costs import Costs, Network
 from harness.specs.evaluation_data import SceneData
@@ -55,13 +55,13 @@ class Depth(Tuning, Declaration):
         return Network(form, network.parameters, forward)
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset, "depth")
-        validation.check_updates(self)
-        validation.check_statistics(self.batch)
-        validation.check_rate(self.learning_rate)
+        checks.check_labelled(self.data.dataset, "depth")
+        checks.check_updates(self)
+        checks.check_statistics(self.batch)
+        checks.check_rate(self.learning_rate)
         for name, most in (("flip", 1.0), ("grayscale", 1.0), ("brightness", math.inf), ("hue", 0.5)):
-            validation.within(getattr(self, name), most, name)
-        validation.check_range("saturation", self.saturation)
+            checks.within(getattr(self, name), most, name)
+        checks.check_range("saturation", self.saturation)
         high, wide = self.crop
         if min(self.crop) < 1:
             raise StructureError("crop", f"must be at least 1 by 1, not {high} by {wide}")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Declaration, Products, Spec, Tuning, changed, neutral
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
@@ -82,15 +82,15 @@ class Detection(Tuning, Declaration):
         return changed(super().shortened(), warmup_steps=min(self.warmup_steps, 1))
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset, "boxes")
-        validation.check_updates(self)
-        validation.check_rate(self.learning_rate)
-        validation.check_drops(self.drops)
+        checks.check_labelled(self.data.dataset, "boxes")
+        checks.check_updates(self)
+        checks.check_rate(self.learning_rate)
+        checks.check_drops(self.drops)
         low, high = self.edges
         if not 1 <= low <= high:
             raise StructureError("edges", f"must be a range above 0, not {low} to {high}")
-        validation.check_at_least_1(self, "test_edge", "samples")
+        checks.check_at_least_1(self, "test_edge", "samples")
         if not 0 <= self.warmup_steps <= self.steps:
             problem = f"must lie between 0 and the {self.steps} steps, not {self.warmup_steps}"
             raise StructureError("warmup_steps", problem)
-        validation.check_tried("anchors", self.anchors, least=1)
+        checks.check_tried("anchors", self.anchors, least=1)

@@ -9,12 +9,13 @@ from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Precision, Spec, neutral
-from harness.specs.choice import CandidateSpec, Grid
+from harness.specs.candidate import CandidateSpec
 from harness.specs.costs import Costs, Network, Work
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import FinetuneData
+from harness.specs.grid import Grid
 
 # the name of a list of training images; it ends in the percentage of the images that the list contains
 _LIST = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
@@ -125,13 +126,13 @@ class FinetuneGrid(Grid):
             yield {"learning_rate": learning_rate, "weight_decay": weight_decay, "epochs": epochs}
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset)
+        checks.check_labelled(self.data.dataset)
         self._check_length()
-        validation.check_tried("learning_rates", self.learning_rates)
-        validation.check_tried("weight_decays", self.weight_decays, least=0)
+        checks.check_tried("learning_rates", self.learning_rates)
+        checks.check_tried("weight_decays", self.weight_decays, least=0)
         if self.over_learning_rate and not any(self.weight_decays):
             raise StructureError("over_learning_rate", "has no effect if every weight decay is 0; leave it out")
-        validation.check_statistics(self.batch)
+        checks.check_statistics(self.batch)
         if not 0 < self.momentum < 1:
             raise StructureError(
                 "momentum", f"must lie between 0 and 1, not {self.momentum}: it is a Nesterov momentum"
@@ -151,7 +152,7 @@ class FinetuneGrid(Grid):
             problem = f"{self.steps} steps and {list(self.epochs)} epochs are both set; set one to null"
             raise StructureError("steps", problem)
         if self.steps is not None:
-            validation.check_at_least_1(self, "steps")
+            checks.check_at_least_1(self, "steps")
             if self.retrain is None:
                 raise StructureError(
                     "retrain", "is missing: with steps, no network is saved for the test; set train+valid"
@@ -159,7 +160,7 @@ class FinetuneGrid(Grid):
             return
         if self.epochs is None:
             raise StructureError("epochs", "is missing; give the length of training as epochs or as steps")
-        validation.check_tried("epochs", self.epochs)
+        checks.check_tried("epochs", self.epochs)
 
 
 def _check_labels(data: FinetuneData) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Declaration, Evaluation, Precision, Spec
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
@@ -52,7 +52,7 @@ class Knn(Evaluation, Declaration):
         return super().gpu_bytes(costs, others, workers, recomputes) + value_bytes * features
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset, "class")
-        validation.check_tried("neighbours", self.neighbours, least=1)
+        checks.check_labelled(self.data.dataset, "class")
+        checks.check_tried("neighbours", self.neighbours, least=1)
         if self.temperature <= 0:
             raise StructureError("temperature", f"must be above 0, not {self.temperature}")

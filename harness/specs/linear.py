@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Declaration, Evaluation, Features, Precision, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
@@ -106,12 +106,12 @@ class Linear(Evaluation, Declaration):
         return replace(self, epochs=1)
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset, "class")
-        validation.check_at_least_1(self, "epochs", "batch")
+        checks.check_labelled(self.data.dataset, "class")
+        checks.check_at_least_1(self, "epochs", "batch")
         if not self.learning_rates:
             raise StructureError("learning_rates", "must list at least one")
         if self.data.view is not None:
-            validation.check_view(self.data.view, "data.view")
+            checks.check_view(self.data.view, "data.view")
         if self.logit_clip is not None and self.logit_clip <= 0:
             raise StructureError("logit_clip", f"must be above 0, not {self.logit_clip}")
-        validation.within(self.logit_penalty, math.inf, "logit_penalty")
+        checks.within(self.logit_penalty, math.inf, "logit_penalty")

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Declaration, Evaluation, Spec
 from harness.specs.costs import PARAMETER_BYTES, Costs, Work
 from harness.specs.datasets import DATASETS
@@ -87,7 +87,7 @@ class Logistic(Evaluation, Declaration):
         return replace(self, strengths=replace(self.strengths, count=count))
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset)
+        checks.check_labelled(self.data.dataset)
         strengths = self.strengths
         if strengths.count < 1:
             raise StructureError("strengths.count", f"must be at least 1, not {strengths.count}")

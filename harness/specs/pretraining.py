@@ -1,4 +1,4 @@
-"""Define the settings of pretrainings, and of encoders that are untrained or imported, as frozen dataclasses.
+"""Define the settings of a pretraining.
 
 Two pretrainings are the same run if and only if all their settings are equal. Settings that say where and how a run
 executes (devices, workers, reporting intervals, folders) are not part of a spec. The names of settings follow the BYOL

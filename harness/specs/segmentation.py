@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
 from harness.core.from_dict import StructureError
-from harness.specs import validation
+from harness.specs import checks
 from harness.specs.base import Products, Spec, neutral
-from harness.specs.choice import CandidateSpec, Grid
+from harness.specs.candidate import CandidateSpec
 from harness.specs.costs import Costs, Network
 from harness.specs.evaluation_data import SceneData
+from harness.specs.grid import Grid
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,14 +81,14 @@ class SegmentationGrid(Grid):
         return ({"learning_rate": learning_rate} for learning_rate in self.learning_rates)
 
     def check(self) -> None:
-        validation.check_labelled(self.data.dataset, "mask")
+        checks.check_labelled(self.data.dataset, "mask")
         if self.data.train != "train":
             problem = f"{self.data.train} holds images of {self.data.select}, used for selection; use train"
             raise StructureError("data.train", problem)
-        validation.check_updates(self)
-        validation.check_statistics(self.batch)
-        validation.check_tried("learning_rates", self.learning_rates)
-        validation.check_drops(self.drops)
-        validation.check_range("scales", self.scales)
-        validation.within(self.flip, 1.0, "flip")
-        validation.check_at_least_1(self, "crop")
+        checks.check_updates(self)
+        checks.check_statistics(self.batch)
+        checks.check_tried("learning_rates", self.learning_rates)
+        checks.check_drops(self.drops)
+        checks.check_range("scales", self.scales)
+        checks.within(self.flip, 1.0, "flip")
+        checks.check_at_least_1(self, "crop")

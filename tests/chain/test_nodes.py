@@ -22,8 +22,8 @@ import pytest
 
 from harness.core.signals import KEPT
 from harness.execution.context import RunContext
+from harness.execution.progress_file import read_progress
 from harness.execution.run import execute
-from harness.execution.run_observer import read_progress
 from harness.tracking.lease import read_owner
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record

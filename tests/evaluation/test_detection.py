@@ -21,7 +21,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_boxes
 from harness.evaluation.detection import LOSSES, DetectionTraining, Example, longest_edge
-from harness.evaluation.metrics.dense import BoxTally
+from harness.evaluation.metrics.detection_ap import BoxTally
 from harness.evaluation.seal import Seal
 from harness.models.faster_rcnn import Detections
 from harness.models.norm import commit, set_momentum

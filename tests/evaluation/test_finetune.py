@@ -28,7 +28,7 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.finetune import Finetuning, HopelessError, chance, check_classes, statistics_share
 from harness.evaluation.scorer import Scorer
-from harness.evaluation.seal import held_out
+from harness.evaluation.selection import held_out
 from harness.models.norm import BatchNorm, commit
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS

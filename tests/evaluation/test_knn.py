@@ -13,7 +13,8 @@ from sklearn.neighbors import KNeighborsClassifier
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
 from harness.evaluation.knn import Bank
-from harness.evaluation.seal import Scores, Seal
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import FrozenData

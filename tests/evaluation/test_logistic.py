@@ -24,7 +24,8 @@ from harness.evaluation.feature_cache import Features, FeatureStore, NotFiniteEr
 from harness.evaluation.logistic import Solver, strengths_of
 from harness.evaluation.logistic_regression.solver import Fit, fit_path
 from harness.evaluation.metrics import classification
-from harness.evaluation.seal import Scores, Seal
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import Scores
 from harness.models.resnet import ResNet
 from harness.specs.logistic import Strengths
 from harness.training import loop

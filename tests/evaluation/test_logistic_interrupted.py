@@ -10,7 +10,8 @@ import pytest
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import FeatureStore
 from harness.evaluation.logistic import TransferEvaluation
-from harness.evaluation.seal import Scores, Seal, SealError
+from harness.evaluation.seal import Seal, SealError
+from harness.evaluation.selection import Scores
 from harness.specs.logistic import Strengths
 from harness.training import loop
 from tests.support.runs.logistic_evaluations import Counted, Told, evaluation

@@ -12,9 +12,9 @@ import torch
 import torch.distributed as dist
 
 from harness.execution import local_copies
-from harness.execution.context import RunContext
+from harness.execution.context import KILLED, RunContext
+from harness.execution.rehearsal import CheckpointLostError
 from harness.execution.run import DiskFullError, execute
-from harness.execution.run_observer import KILLED, CheckpointLostError
 from harness.scheduling.failures import describe_lost_worker
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain

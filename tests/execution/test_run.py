@@ -21,7 +21,7 @@ from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.evaluation.seal import held_out
+from harness.evaluation.selection import held_out
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute
@@ -223,7 +223,7 @@ def test_a_batch_that_the_ranks_cannot_share(
 ) -> None:
     """Check that the record contains a clear error if the ranks cannot divide the batch evenly."""
     monkeypatch.setattr("harness.training.distributed.world_and_rank", lambda: (3, 0))
-    for room in ("run", "active_run"):  # the test has no real process group of three ranks
+    for room in ("companions", "active_run"):  # the test has no real process group of three ranks
         monkeypatch.setattr(f"harness.execution.{room}.from_rank_0", lambda act: act())
     key = write_spec(runs, tiny[1])
     with pytest.raises(ValueError, match="3 ranks cannot share a batch of 64 evenly"):

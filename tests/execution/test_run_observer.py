@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from harness.execution import run_observer as module
-from harness.execution.run_observer import RunObserver, read_progress
+from harness.execution.progress_file import read_progress
+from harness.execution.run_observer import RunObserver
 from harness.tracking.metric_log import MetricLog
 from harness.training.loop import Progress
 

@@ -12,7 +12,7 @@ from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from harness.config.expand import expand
-from harness.evaluation.logistic_regression import solver
+from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_path
 from harness.models.norm import set_views
 from harness.models.resnet import Convolution, ResNet, recompute
@@ -138,7 +138,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     member = next(one for one in expand("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
     needed = peak_gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
-    monkeypatch.setattr(solver, "ROWS", solver.ROWS // 20)
+    monkeypatch.setattr(pca, "ROWS", pca.ROWS // 20)
     torch.manual_seed(0)
     features, tracker = torch.randn(images, width), new_tracker()
     tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})

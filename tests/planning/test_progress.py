@@ -10,7 +10,8 @@ import pytest
 from harness.config.expand import expand
 from harness.config.members import Expansion
 from harness.core.units import format_duration
-from harness.execution.run_observer import RunObserver, RunProgress
+from harness.execution.progress_file import RunProgress
+from harness.execution.run_observer import RunObserver
 from harness.planning import progress as progress_module
 from harness.planning.plan import Plan, RunStatus
 from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, read_snapshots, run_title

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.core.processes import process_space
-from harness.execution.run_observer import RunProgress
+from harness.execution.progress_file import RunProgress
 from harness.tracking.attempt import Attempt
 from harness.tracking.lease import LEASE, Owner, _began, write_lease
 from harness.tracking.runs_folder import Runs

@@ -12,7 +12,7 @@ from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import expand
 from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.knn import online_images, online_knn
+from harness.evaluation.online_knn import online_images, online_knn
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
@@ -73,7 +73,7 @@ def test_the_images_of_a_measurement(
 ) -> None:
     """Check that a measurement keeps to its limit, and that all digits are within the limit even for one epoch."""
     if most:
-        monkeypatch.setattr("harness.evaluation.knn.online_images", lambda _spec: most)
+        monkeypatch.setattr("harness.evaluation.online_knn.online_images", lambda _spec: most)
     encoder, seen = ResNet("resnet_tiny"), []
     encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
     online_knn(SPEC, digits, ONE, pytest.fail)(encoder)

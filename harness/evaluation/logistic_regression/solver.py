@@ -1,132 +1,18 @@
-"""Regularised logistic regression on the features of a frozen encoder, for several regularisation strengths.
-
-The features are rotated to their principal axes, which does not change the L2 penalty of a linear classifier.
-
-The objective is minimised by L-BFGS with a diagonal estimate of the curvature. This module has its own L-BFGS, because
-the versions in torch and scipy do not accept an estimate of the curvature, and compute the whole objective at every
-step of a line search.
-"""
+"""Fit regularised logistic regressions to the features of a frozen encoder, for several regularisation strengths."""
 
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import torch
 from torch import Tensor
 
-from harness.evaluation.logistic_regression.losses import EachOfMany, Loss, OneOfMany, Point
-
-ROWS = 4096  # number of rows from which the mean is subtracted at a time, to avoid a second copy of all features
-
-
-@dataclass(frozen=True)
-class Principal:
-    """Features rotated to their principal axes, with an additional column of ones for the bias.
-
-    The best weights of a class are a combination w = axes u of the principal axes, and |w| = |u|. Fitting the weights u
-    on the rotated features therefore gives the same classifier as fitting w on the original features. Subtracting the
-    mean only changes the bias, which is not penalised.
-
-    Attributes:
-        mean: Mean of the original features, (D,).
-        axes: Orthonormal principal axes, (D, r).
-        rotated: (f_i - mean)' axes for each image, followed by a column of ones: (N, r + 1).
-        squares: Sum over the images of each squared column of `rotated`, (r + 1,).
-
-    """
-
-    mean: Tensor
-    axes: Tensor
-    rotated: Tensor
-    squares: Tensor
-
-    def weight(self, parameters: Tensor) -> Tensor:
-        """Convert parameters (C, r + 1) to weights (C, D) on the original features."""
-        return parameters[:, :-1] @ self.axes.T
-
-    def bias(self, parameters: Tensor) -> Tensor:
-        """Convert parameters (C, r + 1) to biases (C,) on the original features."""
-        return parameters[:, -1] - parameters[:, :-1] @ (self.mean @ self.axes)
-
-    def original(self, gradient: Tensor) -> Tensor:
-        """Convert a gradient (C, r + 1) to the gradient (C, D + 1) for weights and biases on the original features."""
-        bias = gradient[:, -1:]
-        return torch.cat([gradient[:, :-1] @ self.axes.T + bias * self.mean, bias], dim=1)
-
-
-@torch.no_grad()
-def principal(features: Tensor) -> Principal:
-    """Rotate features (N, D) to their r = min(N, D) principal axes, in float64."""
-    images, width = features.shape
-    mean = torch.zeros(width, dtype=torch.float64, device=features.device)
-    for rows in features.split(ROWS):
-        mean += rows.sum(0, dtype=torch.float64) / images
-    if images < width:  # with fewer images than features, the axes can be computed from the images, which is faster
-        centred = features.double() - mean
-        span = torch.linalg.qr(centred.T).Q
-        axes = span @ torch.linalg.eigh(_covariance(centred @ span, torch.zeros_like(mean[:images]))).eigenvectors
-    else:
-        axes = torch.linalg.eigh(_covariance(features, mean)).eigenvectors
-    rotated = torch.ones(images, axes.shape[1] + 1, dtype=torch.float64, device=features.device)
-    for rows, target in zip(features.split(ROWS), rotated.split(ROWS), strict=True):
-        target[:, :-1] = (rows.double() - mean) @ axes
-    return Principal(mean, axes, rotated, torch.linalg.vector_norm(rotated, dim=0).square())
-
-
-def _covariance(features: Tensor, mean: Tensor) -> Tensor:
-    """Return the covariance matrix multiplied by the number of images."""
-    width = features.shape[1]
-    total = torch.zeros(width, width, dtype=torch.float64, device=features.device)
-    for rows in features.split(ROWS):
-        centred = rows.double() - mean
-        total.addmm_(centred.T, centred)
-    return total
-
-
-class InverseHessian:
-    """The estimate H of the inverse Hessian in L-BFGS, which is applied by Nocedal's two-loop recursion.
-
-    H is built from the last `memory` pairs of step s and gradient change y. With rho = 1 / s'y, each pair from the
-    oldest to the newest updates H <- (I - rho s y') H (I - rho y s') + rho s s'. The initial H is gamma *
-    diag(`diagonal`), with gamma = s'y / y' diag(`diagonal`) y of the newest pair.
-    """
-
-    def __init__(self, diagonal: Tensor, memory: int) -> None:
-        self._diagonal = diagonal
-        # for each of the last steps: the step s, the change y of the gradient, and their product s'y
-        self._pairs: deque[tuple[Tensor, Tensor, Tensor]] = deque(maxlen=memory)
-
-    def learn(self, step: Tensor, change: Tensor) -> None:
-        """Add a step and the change of the gradient along it; ignore both if the curvature is not positive."""
-        curvature = (step * change).sum()
-        if curvature > 0:
-            self._pairs.append((step, change, curvature))
-
-    def times(self, gradient: Tensor) -> Tensor:
-        """Return the product of the estimated inverse Hessian and a gradient."""
-        remaining, shares = gradient.clone(), []
-        for step, change, curvature in reversed(self._pairs):
-            share = (step * remaining).sum() / curvature
-            shares.append(share)
-            remaining -= share * change
-        product = self._diagonal * remaining
-        if self._pairs:
-            _, change, curvature = self._pairs[-1]
-            product *= curvature / (change * self._diagonal * change).sum()
-        for (step, change, curvature), share in zip(self._pairs, reversed(shares), strict=True):
-            product += (share - (change * product).sum() / curvature) * step
-        return product
-
-
-GAP = 1e-8  # a fit has converged when half its squared Newton decrement is below this fraction of the objective
-MEMORY = 10  # number of steps from which L-BFGS estimates the curvature
-FLAT = 0.1  # a line search ends when the slope has fallen to this fraction of its initial value
-ROUNDING = 1e-12  # an increase of the objective by less than this fraction is treated as a rounding error
-TRIES = 40  # largest number of tries in a line search; a try needs no product with the features
-NEVER_FLAT = 1e-12  # lower limit for the curvature of a logit, which would be 0 if every prediction were certain
+from harness.evaluation.logistic_regression.lbfgs import minimise
+from harness.evaluation.logistic_regression.losses import EachOfMany, Loss, OneOfMany
+from harness.evaluation.logistic_regression.pca import principal
+from harness.evaluation.logistic_regression.problem import Iterate, Problem
 
 
 @dataclass(frozen=True)
@@ -226,61 +112,6 @@ def loss_of(labels: Tensor, classes: int) -> Loss:
     return OneOfMany(labels, classes) if labels.ndim == 1 else EachOfMany(labels)
 
 
-@dataclass(frozen=True)
-class Iterate:
-    """A classifier in principal axes: its parameters (C, r + 1) with the bias last, its logits, and its loss."""
-
-    parameters: Tensor
-    logits: Tensor
-    point: Point
-
-
-class Problem:
-    """The features and the loss, which are the same for all regularisation strengths."""
-
-    def __init__(self, features: Principal, loss: Loss) -> None:
-        self.features, self.loss = features, loss
-
-    def origin(self) -> Iterate:
-        """Return the classifier whose weights are 0, with the biases that minimise its loss."""
-        bias = self.loss.start()
-        parameters = torch.zeros(len(bias), len(self.features.squares), dtype=bias.dtype, device=bias.device)
-        parameters[:, -1] = bias
-        return self.at(parameters, bias.repeat(len(self.features.rotated), 1))
-
-    def at(self, parameters: Tensor, logits: Tensor) -> Iterate:
-        """Return the classifier with these parameters and logits, and compute its loss."""
-        return Iterate(parameters, logits, self.loss.at(logits))
-
-    def objective(self, strength: float, place: Iterate) -> float:
-        """Return the value to minimise: the loss plus the penalty on the weights."""
-        return place.point.value + strength / 2 * float(place.parameters[:, :-1].square().sum())
-
-    def gradient(self, strength: float, place: Iterate) -> Tensor:
-        """Return the gradient (C, r + 1) of the objective, which takes one matrix product with the features."""
-        gradient = place.point.residual.T @ self.features.rotated
-        gradient[:, :-1] += strength * place.parameters[:, :-1]
-        return gradient
-
-    def diagonal(self, strength: float, place: Iterate) -> Tensor:
-        """Return the diagonal estimate of the inverse Hessian, 1 / (v_c * sum_i x_ij^2 + lambda).
-
-        v_c is the mean curvature of the loss in the logit of class c. The estimate is exact for the parameters of a
-        single class if the loss has the same curvature for all images.
-        """
-        curvature = self.loss.variance(place.point).clamp_min(NEVER_FLAT)[:, None] * self.features.squares
-        curvature[:, :-1] += strength
-        return 1 / curvature
-
-    def stationary(self, gradient: Tensor, tolerance: float) -> bool:
-        """Return whether no component of the gradient exceeds `tolerance`.
-
-        `tolerance` limits the gradient of the mean loss per image with respect to the weights and biases for the
-        original features.
-        """
-        return bool((self.features.original(gradient).abs() <= tolerance * len(self.features.rotated)).all())
-
-
 class Path:
     """Chooses the starting point of each fit from the minima that were found for stronger regularisation."""
 
@@ -310,51 +141,3 @@ class Path:
             torch.lerp(before.parameters, last.parameters, ahead), torch.lerp(before.logits, last.logits, ahead)
         )
         return min(last, drawn, key=lambda place: self._problem.objective(strength, place))
-
-
-def minimise(
-    problem: Problem, strength: float, place: Iterate, tolerance: float, iterations: int
-) -> tuple[Iterate, int, bool]:
-    """Return the minimum, the number of iterations used, and whether the fit converged."""
-    inverse = InverseHessian(problem.diagonal(strength, place), MEMORY)
-    gradient = problem.gradient(strength, place)
-    for taken in range(iterations + 1):
-        direction = -inverse.times(gradient)
-        slope = float((gradient * direction).sum())
-        if -slope / 2 <= GAP * problem.objective(strength, place) and problem.stationary(gradient, tolerance):
-            return place, taken, True
-        reached = search(problem, strength, place, direction, slope) if taken < iterations else None
-        if reached is None:
-            break
-        ahead = problem.gradient(strength, reached)
-        inverse.learn(reached.parameters - place.parameters, ahead - gradient)
-        place, gradient = reached, ahead
-    return place, taken, False
-
-
-def search(problem: Problem, strength: float, place: Iterate, direction: Tensor, slope: float) -> Iterate | None:
-    """Return the point along `direction` where the objective is nearly lowest; None if rounding errors hide it.
-
-    The line search uses Newton's method, but bisects the interval or doubles the step if Newton's step would leave the
-    interval. Because the logits change linearly with the step size, the product of the features and the direction is
-    computed only once.
-    """
-    change = problem.features.rotated @ direction.T
-    weights, moved = place.parameters[:, :-1], direction[:, :-1]
-    penalty_slope, penalty_curvature = strength * float((weights * moved).sum()), strength * float(moved.square().sum())
-    highest = problem.objective(strength, place) * (1 + ROUNDING)
-    low, high, step = 0.0, math.inf, 1.0
-    for _ in range(TRIES):
-        found = problem.at(
-            torch.add(place.parameters, direction, alpha=step), torch.add(place.logits, change, alpha=step)
-        )
-        here = float((found.point.residual * change).sum()) + penalty_slope + step * penalty_curvature
-        lower = problem.objective(strength, found) <= highest
-        if lower and abs(here) <= FLAT * abs(slope):
-            return found
-        low, high = (low, step) if here > 0 else (step, high)
-        curvature = problem.loss.curvature(found.point, change) + penalty_curvature
-        newton = step - here / curvature if lower and curvature > 0 else math.inf
-        inside = low < newton < high
-        step = newton if inside else (low + high) / 2 if high < math.inf else 2 * step
-    return None

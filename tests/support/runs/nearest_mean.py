@@ -9,7 +9,8 @@ from typing import Literal
 import torch
 
 from harness.evaluation.feature_cache import FeatureStore
-from harness.evaluation.seal import Seal, take
+from harness.evaluation.seal import Seal
+from harness.evaluation.selection import take
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import load_encoder
 from harness.specs.base import Declaration, Evaluation, Spec

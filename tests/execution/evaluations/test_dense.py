@@ -17,7 +17,7 @@ from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan, read_status
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.specs.choice import CandidateSpec
+from harness.specs.candidate import CandidateSpec
 from harness.specs.depth import Depth
 from harness.specs.detection import Detection
 from harness.specs.run_key import run_key

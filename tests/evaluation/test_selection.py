@@ -12,7 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import expand
-from harness.evaluation.seal import Candidate, Seal, SealError, choose, held_out, names, select
+from harness.evaluation.seal import Seal, SealError
+from harness.evaluation.selection import Candidate, choose, held_out, names, select
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import SceneData

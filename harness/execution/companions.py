@@ -1,0 +1,51 @@
+"""Decide which linear evaluations are trained together with a run, as its companions.
+
+Evaluations that use the same image features are trained together, so that the encoder computes the features of each
+batch only once. They have the same encoder and the same batches, but may differ in loss, learning rates and optimizer.
+Training evaluations together does not change their results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from harness.execution.active_run import ActiveRun, start_run
+from harness.specs.base import Run
+from harness.tracking.record import FINISHED, RecordError
+from harness.tracking.spec_file import read_spec
+from harness.training.checkpoint import Checkpoints
+from harness.training.distributed import from_rank_0
+
+
+def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
+    """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
+
+    A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
+    on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
+    features of earlier updates are not computed again.
+    """
+    started = start_run(key, leader.context, stop_requested) if from_rank_0(lambda: _joins(leader, key)) else None
+    return started if isinstance(started, ActiveRun) else None
+
+
+def _joins(leader: ActiveRun, key: str) -> bool:
+    runs = leader.runs
+    try:
+        known = runs.read(key)
+    except RecordError:  # the user has to look at the damaged record first
+        return False
+    if known is not None and known.state in FINISHED:
+        return False
+    here = _update(runs.folder(key)) if known is not None and known.state != "retired" else 0
+    return here == _update(leader.folder) and read_spec(runs, key, Run).features == leader.spec.features
+
+
+def _update(folder: Path) -> int:
+    """Return the number of the update from which a run would continue."""
+    saved = Checkpoints(folder / "checkpoints", warn=_silent).latest()
+    return 0 if saved is None else saved[0]
+
+
+def _silent(_line: str) -> None:
+    """Ignore the warning about an unreadable checkpoint, because it is given again when the run continues."""

@@ -1,0 +1,32 @@
+"""Read progress.json, in which a run says how far it has come; this needs no torch."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True)
+class RunProgress:
+    """The content of the file that records the progress of a run.
+
+    If several runs are trained together, the elapsed time is divided among them. `spent_s` counts as the time of this
+    run, and `companions_s` as the time of the runs that are trained together with it.
+    """
+
+    done: int
+    total: int
+    updates_per_s: float
+    spent_s: float
+    time_unix_s: float
+    companions_s: float = 0.0
+
+
+def read_progress(folder: Path) -> RunProgress | None:
+    """Return the last progress of a run; None if there is no progress file that can be read."""
+    try:
+        raw = json.loads((folder / "progress.json").read_text(encoding="utf-8"))
+        return RunProgress(**raw)
+    except (OSError, ValueError, TypeError):
+        return None

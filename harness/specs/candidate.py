@@ -1,0 +1,34 @@
+"""Define the base class of runs that compete with others on the held-out split."""
+
+from __future__ import annotations
+
+from typing import ClassVar, Self
+
+from harness.specs.base import Spec, Tuning, changed
+
+
+class CandidateSpec(Tuning):
+    """Trains one of several candidate networks, and scores it on held-out images, but not on test images.
+
+    A run of the kind `choice` then selects the best of these networks, and tests it.
+    """
+
+    compared: ClassVar[bool] = True
+
+    @property
+    def scored(self) -> str:
+        return self.data.select
+
+    @property
+    def length(self) -> str:
+        """Return the length of the training as text, which becomes a part of the candidate's name."""
+        return f"steps={self.steps}"
+
+    def trained_on(self, images: str) -> Self:
+        """Return a copy of these settings with another split or list of training images."""
+        return changed(self, data=changed(self.data, train=images))
+
+
+def candidate(spec: Spec) -> CandidateSpec:
+    assert isinstance(spec, CandidateSpec), "a run of the kind `choice` can compare only runs that are candidates"
+    return spec
