@@ -19,11 +19,11 @@ help: ## list these commands
 	@awk -F ':.*## ' '/^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo "  variables: PROFILE SEEDS CELL SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
 
-.venv/ready: requirements.lock pyproject.toml cluster/setup.sh
-	@bash cluster/setup.sh
+.venv/ready: requirements.lock pyproject.toml tools/setup.sh
+	@bash tools/setup.sh
 
 setup: ## create .venv with all packages; run it again to add what was missing
-	@bash cluster/setup.sh
+	@bash tools/setup.sh
 
 table%: .venv/ready ## execute the missing runs of table5b (or another table) at PROFILE, then print the table
 	@$(HARNESS) run $@ $(OPTIONS)
@@ -67,8 +67,8 @@ sync: .venv/ready ## send all records and metrics to MLflow
 ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
 	@$(HARNESS) ui $(if $(PORT),--port $(PORT))
 
-.venv/test_tools: .venv/ready cluster/test_tools.sh
-	@bash cluster/test_tools.sh
+.venv/test_tools: .venv/ready tools/test_tools.sh
+	@bash tools/test_tools.sh
 
 PYTEST = OMP_NUM_THREADS=1 .venv/bin/python -m pytest
 # Pytest gets a few more workers than there are cores, because some tests wait for servers and clusters. The imports of
@@ -94,7 +94,7 @@ check: .venv/ready ## check style, types, import contracts, and known vulnerabil
 	@.venv/bin/ruff format --check
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
-	@.venv/bin/python cluster/audit.py
+	@.venv/bin/python tools/audit.py
 
 .venv/bench/ready: .venv/ready bench/requirements.txt
 	@.venv/bin/uv pip install --quiet --python .venv/bin/python --target .venv/bench --no-deps --require-hashes \
@@ -132,7 +132,7 @@ bench-tracking: .venv/ready ## check that MLflow with PostgreSQL keeps every met
 	  $(if $(WRITERS),--writers $(WRITERS))
 
 docs: .venv/ready ## update the generated parts of docs/deviations.md and docs/results/
-	@.venv/bin/python -m harness.reporting.deviation_docs
+	@.venv/bin/python -m tools.deviation_docs
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
 	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
 
@@ -141,7 +141,7 @@ format: .venv/ready ## format the code with ruff
 	@.venv/bin/ruff format
 
 try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [FRESH="trixie:root"]
-	@bash cluster/try_fresh.sh $(FRESH)
+	@bash tools/try_fresh.sh $(FRESH)
 
 lock: .venv/ready ## update requirements.lock from pyproject.toml
 	@.venv/bin/uv pip compile pyproject.toml --extra data --extra ffcv --extra cluster --extra tracking --extra postgres \

@@ -20,7 +20,7 @@ FROM python AS compiler
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends g++ libopencv-dev libturbojpeg0-dev pkg-config python3-dev python3-venv \
  && rm -rf /var/lib/apt/lists/*
-COPY cluster/docker/uv.txt /tmp/uv.txt
+COPY tools/uv.txt /tmp/uv.txt
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf \
     python3 -m venv /opt/uv \
  && /opt/uv/bin/python -m pip install --no-cache-dir --require-hashes --requirement /tmp/uv.txt
@@ -42,7 +42,7 @@ COPY harness harness
 RUN uv pip install --python .venv/bin/python --no-deps --no-build-isolation --editable . \
  && .venv/bin/python -m compileall -q harness
 COPY Makefile ./
-COPY cluster/setup.sh cluster/setup.sh
+COPY tools/setup.sh tools/setup.sh
 COPY cluster/docker/stop_jobs.py cluster/docker/stop_jobs.py
 COPY experiments experiments
 COPY tables tables

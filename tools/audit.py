@@ -21,53 +21,57 @@ IGNORED: dict[str, str] = {}
 
 def main() -> int:
     """Print the result; return 1 if a vulnerability is known, else 0."""
-    lines, failed = verdict(_asked())
+    lines, failed = judge_audit(_run_pip_audit())
     for line in lines:
         print(line, file=sys.stderr if failed or line.startswith(NOT_DONE) else sys.stdout)
     return int(failed)
 
 
-def _asked() -> str:
+def _run_pip_audit() -> str:
     """Return the JSON that pip-audit prints for the lock file, or an empty string after a timeout."""
-    words = ["-m", "pip_audit", "--requirement", str(LOCK), "--disable-pip", "--require-hashes", "--format", "json"]
+    arguments = ["-m", "pip_audit", "--requirement", str(LOCK), "--disable-pip", "--require-hashes", "--format", "json"]
     quiet = ["--progress-spinner", "off", "--timeout", "15"]
     try:
-        done = subprocess.run(
-            [sys.executable, *words, *quiet], capture_output=True, text=True, timeout=300, check=False
+        process = subprocess.run(
+            [sys.executable, *arguments, *quiet], capture_output=True, text=True, timeout=300, check=False
         )
     except subprocess.TimeoutExpired:
         return ""
-    return done.stdout
+    return process.stdout
 
 
-def verdict(answer: str, ignored: dict[str, str] | None = None) -> tuple[list[str], bool]:
+def judge_audit(answer: str, ignored: dict[str, str] | None = None) -> tuple[list[str], bool]:
     """Return the lines to print for pip-audit's answer, and whether the check fails."""
-    packages = _packages(answer)
-    known = [one for one in packages if "vulns" in one]
-    if not known:
+    packages = _parse_packages(answer)
+    audited = [package for package in packages if "vulns" in package]
+    if not audited:
         return [NOT_DONE], False
     reasons = IGNORED if ignored is None else ignored
-    found = [(one, flaw) for one in known for flaw in one["vulns"]]
-    open_ones = [(one, flaw) for one, flaw in found if not {flaw["id"], *flaw.get("aliases", ())} & reasons.keys()]
-    lines = [f"audit: {_told(one, flaw)}" for one, flaw in open_ones]
+    vulnerabilities = [
+        (package, flaw)
+        for package in audited
+        for flaw in package["vulns"]
+        if not {flaw["id"], *flaw.get("aliases", ())} & reasons.keys()
+    ]
+    lines = [f"audit: {_describe_vulnerability(package, flaw)}" for package, flaw in vulnerabilities]
     lines += [f"audit: ignored: {name}: {reason}" for name, reason in reasons.items()]
-    count = f"known vulnerabilities: {len(open_ones) or 'none'}"
-    lines.append(f"audit: {len(known)} packages, {count}")
-    unknown = [one["name"] for one in packages if "vulns" not in one]
+    count = f"known vulnerabilities: {len(vulnerabilities) or 'none'}"
+    lines.append(f"audit: {len(audited)} packages, {count}")
+    unknown = [package["name"] for package in packages if "vulns" not in package]
     if unknown:
         lines[-1] += f"; {len(unknown)} unknown to the database: {', '.join(unknown)}"
-    return lines, bool(open_ones)
+    return lines, bool(vulnerabilities)
 
 
-def _packages(answer: str) -> list[dict[str, Any]]:
+def _parse_packages(answer: str) -> list[dict[str, Any]]:
     try:
-        found: list[dict[str, Any]] = json.loads(answer)["dependencies"]
+        packages: list[dict[str, Any]] = json.loads(answer)["dependencies"]
     except (ValueError, KeyError, TypeError):  # pip-audit failed, so there is no valid answer
         return []
-    return found
+    return packages
 
 
-def _told(package: dict[str, Any], flaw: dict[str, Any]) -> str:
+def _describe_vulnerability(package: dict[str, Any], flaw: dict[str, Any]) -> str:
     fixed = f"fixed in {', '.join(flaw['fix_versions'])}" if flaw.get("fix_versions") else "not fixed yet"
     return f"{package['name']} {package['version']} has {flaw['id']}, {fixed}"
 

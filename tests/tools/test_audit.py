@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import importlib.util
 import json
 import subprocess
-from types import ModuleType
 from typing import Any
 
 import pytest
 
-from tests.support import CHECKOUT
+from tools import audit
 
 CLEAN = {"name": "torch", "version": "2.11.0", "vulns": []}
 HOLE = {"id": "PYSEC-1-1", "aliases": ["CVE-1-1", "GHSA-x"], "fix_versions": ["2.0"], "description": "d"}
@@ -18,22 +16,12 @@ HOLED = {"name": "pillow", "version": "1.0", "vulns": [HOLE]}
 UNKNOWN = {"name": "ours", "skip_reason": "Dependency not found on PyPI and could not be audited: ours (1)"}
 
 
-@pytest.fixture
-def audit() -> ModuleType:
-    spec = importlib.util.spec_from_file_location("audit", CHECKOUT / "cluster" / "audit.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
-
-
 def answer(*packages: dict[str, Any]) -> str:
     return json.dumps({"dependencies": packages, "fixes": []})
 
 
 @pytest.mark.parametrize(
-    ("said", "ignored", "lines", "fails"),
+    ("output", "ignored", "lines", "fails"),
     [
         (answer(CLEAN, CLEAN), {}, ["audit: 2 packages, known vulnerabilities: none"], False),
         (
@@ -71,29 +59,29 @@ def answer(*packages: dict[str, Any]) -> str:
     ],
 )
 def test_every_answer_gives_the_right_sentence(
-    said: str, ignored: dict[str, str], lines: list[str], fails: bool, audit: ModuleType
+    output: str, ignored: dict[str, str], lines: list[str], fails: bool
 ) -> None:
     """Check that "no known vulnerability" and "database not reached" are distinguished, unlike in pip-audit."""
-    assert audit.verdict(said, ignored) == (lines, fails)
+    assert audit.judge_audit(output, ignored) == (lines, fails)
 
 
 def test_a_known_vulnerability_fails_the_check(
-    audit: ModuleType, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that the audit fails for a known vulnerability, and checks the lock file without installing anything."""
-    asked: list[list[str]] = []
+    commands: list[list[str]] = []
 
     def run(words: list[str], **_options: Any) -> subprocess.CompletedProcess[str]:
-        asked.append(words)
+        commands.append(words)
         return subprocess.CompletedProcess(words, 1, stdout=answer(HOLED), stderr="Found 1 known vulnerability")
 
     monkeypatch.setattr(audit.subprocess, "run", run)
     assert audit.main() == 1
     assert "pillow 1.0 has PYSEC-1-1" in capsys.readouterr().err
-    assert {"--disable-pip", "--require-hashes", str(audit.LOCK)} <= set(asked[0])
+    assert {"--disable-pip", "--require-hashes", str(audit.LOCK)} <= set(commands[0])
     assert audit.LOCK.exists()
 
 
-def test_ignored_vulnerabilities_have_a_reason(audit: ModuleType) -> None:
+def test_ignored_vulnerabilities_have_a_reason() -> None:
     """Check that every ignored vulnerability has a reason."""
     assert all(len(reason) > 20 for reason in audit.IGNORED.values())

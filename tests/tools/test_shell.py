@@ -42,11 +42,11 @@ def test_all_scripts_are_found() -> None:
 @pytest.mark.parametrize("path", scripts(), ids=lambda path: path.name)
 def test_shellcheck_finds_nothing(path: Path) -> None:
     """Check that shellcheck reports no problem, not even of style, in the scripts and in the files that they source."""
-    told = subprocess.run(
+    process = subprocess.run(
         [SHELLCHECK, "--external-sources", "--shell=bash", path],
         cwd=project_root(),
         capture_output=True,
         text=True,
         check=False,
     )
-    assert told.returncode == 0, told.stdout + told.stderr
+    assert process.returncode == 0, process.stdout + process.stderr

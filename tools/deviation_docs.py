@@ -1,7 +1,7 @@
 """Generate the parts of docs/deviations.md that can be derived from the files in experiments/ and tables/.
 
 The generated parts are the comparison of hyper-parameters, and the list of places where the paper contradicts itself.
-The command `python -m harness.reporting.deviation_docs` updates docs/deviations.md.
+The command `python -m tools.deviation_docs` updates docs/deviations.md.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout, table_layout
 
 
 @dataclass(frozen=True, kw_only=True)
-class Setting:
+class ReleasedSetting:
     """A setting of a recipe or evaluation, with its values in the paper and in the released code."""
 
     of: str
@@ -33,16 +33,16 @@ class ReleasedFile:
     """The content of tables/released.yaml: the settings that the paper and the released code use."""
 
     code: str
-    settings: tuple[Setting, ...]
+    settings: tuple[ReleasedSetting, ...]
 
 
-def hyper_parameters() -> Iterator[str]:
-    told = read_as(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
-    yield f"Released code: {told.code}. Our value is bold if it differs from the paper's or the released code's."
+def hyper_parameter_lines() -> Iterator[str]:
+    released_file = read_as(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
+    yield f"Released code: {released_file.code}. Our value is bold if it differs from the paper's or the released code's."
     yield ""
     yield "| run | setting | paper | released code | ours |"
     yield "| --- | --- | --- | --- | --- |"
-    for setting in told.settings:
+    for setting in released_file.settings:
         ours = our_value(setting)
         text = _text(ours)
         if any(stated is not None and stated != ours for stated in (setting.paper, setting.released)):
@@ -53,7 +53,7 @@ def hyper_parameters() -> Iterator[str]:
         yield f"| `{name}` | `{setting.field}` | {paper} | {released} | {text} |"
 
 
-def our_value(setting: Setting) -> Any:
+def our_value(setting: ReleasedSetting) -> Any:
     """Return the value of a setting in experiments/; raise ConfigError if the file does not contain the setting."""
     document = read_yaml(project_root() / "experiments" / f"{setting.of}.yaml")
     value: Any = document.data
@@ -70,29 +70,29 @@ def _text(value: Any) -> str:
     return f"{value:g}" if isinstance(value, float) else str(value)
 
 
-def contradictions() -> Iterator[str]:
+def contradiction_lines() -> Iterator[str]:
     declared = table_ids()
     for table in table_layout_ids():
         for doubt in read_table_layout(table, declared_cells(table) if table in declared else ()).doubts:
             yield f"- Table {table}: {doubt}"
 
 
-PARTS: dict[str, Callable[[], Iterator[str]]] = {
-    "hyper-parameters": hyper_parameters,
-    "contradictions": contradictions,
+GENERATED_PARTS: dict[str, Callable[[], Iterator[str]]] = {
+    "hyper-parameters": hyper_parameter_lines,
+    "contradictions": contradiction_lines,
 }
 
 
-def with_parts(text: str, path: Path) -> str:
+def regenerate_parts(text: str, path: Path) -> str:
     """Return a document in which the generated parts are up to date.
 
     Comments in the document mark the beginning and end of each generated part.
     """
-    for name, lines in PARTS.items():
+    for name, lines in GENERATED_PARTS.items():
         begin, end = f"<!-- generated: {name} -->\n", f"<!-- end of {name} -->"
-        before, found, rest = text.partition(begin)
+        before, begun, rest = text.partition(begin)
         _, ended, after = rest.partition(end)
-        if not (found and ended):
+        if not (begun and ended):
             raise ConfigError(f"{shown(path)}: needs the lines '{begin.strip()}' and '{end}' around the generated part")
         text = "".join([before, begin, *(f"{line}\n" for line in lines()), end, after])
     return text
@@ -100,7 +100,7 @@ def with_parts(text: str, path: Path) -> str:
 
 def write_deviations() -> Path:
     path = project_root() / "docs" / "deviations.md"
-    path.write_text(with_parts(path.read_text(encoding="utf-8"), path), encoding="utf-8")
+    path.write_text(regenerate_parts(path.read_text(encoding="utf-8"), path), encoding="utf-8")
     return path
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Test the README's first two commands in bare Debian 12 and 13 systems, as root and as an ordinary user. The checkout's last
 # commit is tested. The script needs root, debootstrap and about 20 GB of disk.
-#   cluster/try_fresh.sh [RELEASE:USER ...]     default: bookworm:root bookworm:someone trixie:root trixie:someone
+#   tools/try_fresh.sh [RELEASE:USER ...]     default: bookworm:root bookworm:someone trixie:root trixie:someone
 #   FRESH_ROOTS=FOLDER keeps the bare systems and logs in FOLDER; FRESH_COMMANDS="..." runs other commands there.
 set -euo pipefail
 cd "$(dirname "$0")/.."

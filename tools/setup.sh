@@ -66,7 +66,7 @@ if [ -n "${HARNESS_WITHOUT_FFCV:-}" ] || ! install_for_ffcv; then
   awk '/^[^ ]/ { left_out = /^ffcv==/ } !left_out' requirements.lock >"$lock"
 fi
 say "installing the locked Python packages (torch brings 4.6 GB)"
-.venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r cluster/docker/uv.txt
+.venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r tools/uv.txt
 export UV_BUILD_CONSTRAINT=requirements.lock # also check the hashes of packages that build others, such as setuptools
 .venv/bin/uv pip install --quiet --python .venv/bin/python --require-hashes -r "$lock"
 .venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --editable .

@@ -18,17 +18,17 @@ from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet
-from harness.reporting.deviation_docs import (
-    ReleasedFile,
-    Setting,
-    contradictions,
-    hyper_parameters,
-    our_value,
-    with_parts,
-    write_deviations,
-)
 from harness.specs.datasets import DATASETS
 from tests.support import CHECKOUT
+from tools.deviation_docs import (
+    ReleasedFile,
+    ReleasedSetting,
+    contradiction_lines,
+    hyper_parameter_lines,
+    our_value,
+    regenerate_parts,
+    write_deviations,
+)
 
 DOCUMENT = CHECKOUT / "docs" / "deviations.md"
 
@@ -46,7 +46,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_the_document_is_up_to_date() -> None:
     """Check that docs/deviations.md is up to date; if it is not, `make docs` writes it again."""
     text = DOCUMENT.read_text(encoding="utf-8")
-    assert with_parts(text, DOCUMENT) == text
+    assert regenerate_parts(text, DOCUMENT) == text
 
 
 def test_handwritten_text_is_kept(checkout: Path) -> None:
@@ -62,22 +62,22 @@ def test_handwritten_text_is_kept(checkout: Path) -> None:
 
 def test_recipes_use_the_paper_s_settings() -> None:
     """Check that recipes use the paper's settings, except for the augmentation of supervised training."""
-    told = read_as(ReleasedFile, read_yaml(CHECKOUT / "tables" / "released.yaml"))
-    differing = [(s.of, s.field) for s in told.settings if s.paper is not None and s.paper != our_value(s)]
+    released_file = read_as(ReleasedFile, read_yaml(CHECKOUT / "tables" / "released.yaml"))
+    differing = [(s.of, s.field) for s in released_file.settings if s.paper is not None and s.paper != our_value(s)]
     assert differing == [("recipes/supervised_r50", "data.views")]
-    assert len({(s.of, s.field) for s in told.settings}) == len(told.settings)
+    assert len({(s.of, s.field) for s in released_file.settings}) == len(released_file.settings)
 
 
 def test_every_recipe_and_evaluation_is_listed() -> None:
     """Check that docs/deviations.md lists every recipe and evaluation."""
     folders = [CHECKOUT / "experiments" / kind for kind in ("recipes", "evaluations")]
     files = {f"`{path.stem}`" for folder in folders for path in folder.glob("*.yaml")}
-    assert {line.split(" | ")[0].removeprefix("| ") for line in hyper_parameters() if "`" in line} == files
+    assert {line.split(" | ")[0].removeprefix("| ") for line in hyper_parameter_lines() if "`" in line} == files
 
 
 def test_contradictions_are_listed_with_their_tables() -> None:
     """Check that known contradictions within the papers are listed with the tables that they concern."""
-    lines = list(contradictions())
+    lines = list(contradiction_lines())
     assert "- Table 19: The result of SimCLR with a predictor is 69.0 in this table, but 69.1 in Table 5b." in lines
     assert (
         "- Table raft1: BYOL's top-1 accuracy is 64.32 in this table, but 68.08 ± 0.84 in the text of the RAFT paper."
@@ -106,7 +106,7 @@ def row(title: str) -> str:
 
 
 def declared(of: str, field: str) -> Any:
-    return our_value(Setting(of=of, field=field))
+    return our_value(ReleasedSetting(of=of, field=field))
 
 
 def statistics_batch(profile: str) -> int:

@@ -1,0 +1,1 @@
+"""Scripts that set up, check and document a checkout; the installed package does not contain them."""
