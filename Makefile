@@ -11,8 +11,8 @@ PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PE
 HARNESS = .venv/bin/harness
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all soak calibrate check bench-loader bench-stores bench-memory bench-report
-.PHONY: bench-linear bench-probe bench-scale bench-tracking docs format lock try-fresh
+.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all soak calibrate check bench-loader bench-memory bench-report
+.PHONY: docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 help: ## list these commands
@@ -105,9 +105,6 @@ bench-loader: .venv/bench/ready ## compare the data loader's speed with others: 
 	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
 	  $(if $(JSON),--json $(JSON))
 
-bench-stores: .venv/ready ## measure decoding speed for each size of stored images: SAMPLE=a parquet file of JPEGs
-	@OMP_NUM_THREADS=1 .venv/bin/python -m bench.stores $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE))
-
 bench-step: .venv/bench/ready ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 
@@ -117,19 +114,6 @@ bench-memory: .venv/ready ## check that memory use stays constant over five epoc
 bench-report: .venv/ready ## measure how long reports take with 10,000 runs [HOME_OF_RUNS=FOLDER] [SERVER=1] [JSON=FILE]
 	@.venv/bin/python -m bench.report $(if $(SERVER),--server,--strict) $(if $(HOME_OF_RUNS),--home $(HOME_OF_RUNS)) \
 	  $(if $(JSON),--json $(JSON))
-
-bench-linear: .venv/ready ## measure the time that linear evaluations save by sharing a pass over the images
-	@.venv/bin/python bench/linear.py --strict
-
-bench-probe: .venv/ready ## compare logistic regressions with scikit-learn's [CIFAR=a parquet file of CIFAR-10] [JSON=FILE]
-	@.venv/bin/python bench/probe.py --strict --table $(if $(CIFAR),--cifar $(CIFAR)) $(if $(JSON),--json $(JSON))
-
-bench-scale: .venv/ready ## measure what a sweep adds to the time of 3,000 short runs [RUNS=3000] [PLACES=32] [JSON=FILE]
-	@.venv/bin/python -m bench.scale $(if $(RUNS),--runs $(RUNS)) $(if $(PLACES),--places $(PLACES)) $(if $(JSON),--json $(JSON))
-
-bench-tracking: .venv/ready ## check that MLflow with PostgreSQL keeps every metric [SECONDS=120] [WRITERS=16]
-	@.venv/bin/python -m bench.tracking $(if $(SECONDS),--seconds $(SECONDS)) \
-	  $(if $(WRITERS),--writers $(WRITERS))
 
 docs: .venv/ready ## update the generated parts of docs/deviations.md and docs/results/
 	@.venv/bin/python -m tools.deviation_docs

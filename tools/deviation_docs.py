@@ -37,12 +37,12 @@ class ReleasedFile:
 
 
 def hyper_parameter_lines() -> Iterator[str]:
-    released_file = read_as(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
-    yield f"Released code: {released_file.code}. Our value is bold if it differs from the paper's or the released code's."
+    release = read_as(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
+    yield f"Released code: {release.code}. Our value is bold if it differs from the paper's or the released code's."
     yield ""
     yield "| run | setting | paper | released code | ours |"
     yield "| --- | --- | --- | --- | --- |"
-    for setting in released_file.settings:
+    for setting in release.settings:
         ours = our_value(setting)
         text = _text(ours)
         if any(stated is not None and stated != ours for stated in (setting.paper, setting.released)):

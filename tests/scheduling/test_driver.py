@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -23,13 +24,16 @@ from harness.tracking.lease import read_owner
 from harness.tracking.runs_folder import Runs, last_attempt
 
 pytest.importorskip("ray.tune")
+from ray import tune
 from ray.tune.experiment import Trial
 from ray.tune.search import Searcher
 
-from bench.scale import waiting
+from harness.execution.context import RunContext
 from harness.scheduling import driver, ray_cluster, retries, watchdog
 from harness.scheduling.driver import DriverOutcome, execute_plan
 from harness.scheduling.scheduler import Scheduler
+from harness.tracking.attempt import Attempt, begin
+from harness.tracking.record import Record
 
 pytestmark = pytest.mark.ray
 
@@ -166,12 +170,29 @@ def test_trials_start_together_and_reuse_processes(
     """Check that Tune starts several trials at once, and reuses processes although other runs have two workers."""
     pending = list[int]()
 
+    def trial_without_training(config: dict[str, Any], context: RunContext, scratch: str) -> None:
+        key, began = config["key"], time.time()
+        record = Record(
+            key=key,
+            kind="pretrain",
+            state="running",
+            spec={},
+            commit="",
+            environment={"pid": os.getpid()},
+            started_unix_s=began,
+        )
+        attempt = begin(Runs(Path(context.runs)), key, lambda _: record)
+        assert isinstance(attempt, Attempt)
+        attempt.end(record.ended("done", time.time()))
+        attempt.release()
+        tune.report({"state": "done"})
+
     def count(_self: object, iteration: int, trials: list[Trial], **_info: object) -> None:
         pending.append(sum(trial.status == "PENDING" for trial in trials))
 
     monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
     monkeypatch.setattr(watchdog.Watchdog, "on_step_begin", count)
-    monkeypatch.setattr(driver, "_trainable", waiting(0.0))
+    monkeypatch.setattr(driver, "_trainable", trial_without_training)
     monkeypatch.setattr(ray_cluster, "cores", lambda: 4)
     plan = planned(expand("5b", "laptop", seeds=4))
     outcome = execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
