@@ -2,10 +2,10 @@
 
 SAMPLE is a parquet file of JPEGs.
 
-Every data loader runs in a separate process, once on one core and once on all cores (bench/peers.py). The loaders are
-measured in turn, so that other load on the machine affects all of them equally. Each result is the median of several
-rounds. The results for one core are images per CPU second, which hardly depend on other processes. The results for all
-cores are images per second of wall time.
+Every data loader runs in a separate process, once on one core and once on all cores (bench/loader_peers.py). The
+loaders are measured in turn, so that other load on the machine affects all of them equally. Each result is the median
+of several rounds. The results for one core are images per CPU second, which hardly depend on other processes. The
+results for all cores are images per second of wall time.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Child:
         os.sched_setaffinity(0, cpus)  # the child process inherits this restriction to certain CPU cores
         try:
             self._process = subprocess.Popen(
-                [sys.executable, str(ROOT / "bench" / "peers.py"), name, str(sample), str(folder)],
+                [sys.executable, str(ROOT / "bench" / "loader_peers.py"), name, str(sample), str(folder)],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=self._log.open("w"),

@@ -16,7 +16,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import numpy as np
-from peers import TABLE_6
+from loader_peers import TABLE_6
 from PIL import Image
 
 from harness.data.augmentation.augment import make_views

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, fields, make_dataclass
 from functools import cache
 from typing import Any
 
-from harness.config.declarations import named_file, names_of, read_as
-from harness.config.overrides import Layers
-from harness.config.yaml_document import Document
+from harness.config.experiment_files import named_file, names_of
+from harness.config.layered_config import Layers
+from harness.config.yaml_document import Document, read_as
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
 from harness.specs.datasets import DATASETS

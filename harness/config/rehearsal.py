@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.members import Expansion, Member, Replaced
+from harness.config.expanded_table import Expansion, Member, Replaced
 from harness.specs.base import Run, Spec, Subject, changed
 from harness.specs.run_key import by_dotted_name, plain, run_key
 

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from harness.config.declarations import output_root, project_root, read_as
-from harness.config.yaml_document import Document, read_yaml, shown
+from harness.config.yaml_document import Document, read_as, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
+from harness.core.paths import output_root, project_root, shown
 
 VARIABLES = {
     "home": "HARNESS_HOME",

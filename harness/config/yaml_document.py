@@ -1,18 +1,22 @@
 """Read a YAML file as plain data, together with the line number of each value."""
 
 from __future__ import annotations
-
-import math
-import os
 from dataclasses import dataclass
-from functools import cache, lru_cache
+from functools import cache
+from functools import lru_cache
+from harness.core.bounded_read import TooLargeError
+from harness.core.bounded_read import read_bounded
+from harness.core.errors import ConfigError
+from harness.core.errors import first_line
+from harness.core.from_dict import StructureError
+from harness.core.from_dict import structure
+from harness.core.paths import shown
 from pathlib import Path
 from typing import Any
-
+from typing import TypeVar
+import math
+import os
 import yaml
-
-from harness.core.bounded_read import TooLargeError, read_bounded
-from harness.core.errors import ConfigError, first_line
 
 # the largest allowed file size in bytes, almost thirty times the size of the project's longest YAML file
 LARGEST = 1_000_000
@@ -51,16 +55,6 @@ class Document:
 
     def error(self, key: str, problem: str) -> ConfigError:
         return ConfigError(f"{self.where(key)}: {key}: {problem}" if key else f"{self.where(key)}: {problem}")
-
-
-def shown(path: Path) -> str:
-    """Return a path as a person would type it: relative if it lies below the working directory."""
-    return _relative(path, os.getcwd())
-
-
-@cache
-def _relative(path: Path, folder: str) -> str:
-    return str(path.relative_to(folder) if path.is_relative_to(folder) else path)
 
 
 def read_yaml(path: Path, text: str | None = None) -> Document:
@@ -156,3 +150,14 @@ class _Reader:
 
     def _error(self, node: yaml.Node, problem: str) -> ConfigError:
         return ConfigError(f"{shown(self._path)}:{node.start_mark.line + 1}: {problem}")
+
+
+T = TypeVar("T")
+
+
+def read_as(cls: type[T], document: Document) -> T:
+    """Convert the content of a YAML file to a dataclass; errors name the file and line."""
+    try:
+        return structure(cls, document.data)
+    except StructureError as error:
+        raise document.error(error.key, error.problem) from None

@@ -1,16 +1,23 @@
 """Predict the operations, disk space and device time of a run."""
 
 from __future__ import annotations
-
+from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
+from dataclasses import field
 from functools import cache
-
-from harness.config.declarations import project_root, read_as
+from harness.config.yaml_document import read_as
 from harness.config.yaml_document import read_yaml
+from harness.core.paths import project_root
 from harness.planning.machines import Machine
-from harness.specs.base import Run, Spec
-from harness.specs.costs import Costs, EncoderCost, Form, UncountedError
+from harness.specs.base import Run
+from harness.specs.base import Spec
+from harness.specs.costs import Costs
+from harness.specs.costs import EncoderCost
+from harness.specs.costs import Form
+from harness.specs.costs import UncountedError
+import json
 
 
 @dataclass(frozen=True)

@@ -7,9 +7,9 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Literal
 
-from harness.config.declarations import project_root, read_as
-from harness.config.yaml_document import Document, read_yaml, shown
+from harness.config.yaml_document import Document, read_as, read_yaml
 from harness.core.errors import ConfigError
+from harness.core.paths import project_root, shown
 
 DataSheetPrecision = Literal["float32", "tf32", "bf16"]
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.declarations import project_root
+from harness.core.paths import project_root
 from tests.support.processes import Child
 from tests.support.programs.slurm import Slurm, end_all_with, processes_with, write_program
 

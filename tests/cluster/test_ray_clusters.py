@@ -14,7 +14,7 @@ pytest.importorskip("ray")
 from ray.autoscaler._private.util import prepare_config, validate_config
 from ray.scripts.scripts import start
 
-from harness.config.declarations import project_root
+from harness.core.paths import project_root
 
 FILES = sorted((project_root() / "cluster" / "ray").glob("*.yaml"))
 

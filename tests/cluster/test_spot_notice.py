@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness.config.declarations import project_root
+from harness.core.paths import project_root
 
 SCRIPT = project_root() / "cluster" / "ray" / "spot_notice.sh"
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="no curl here")

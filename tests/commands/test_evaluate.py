@@ -13,7 +13,7 @@ import pytest
 from harness.cli import main
 from harness.commands import import_
 from harness.config.expand import expand
-from harness.config.sweeps import sweep_folder
+from harness.config.sweep_file import sweep_folder
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.site import read_site

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import UNTRAINED, expand
+from harness.config.cells import UNTRAINED
+from harness.config.expand import expand
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import Runs

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.config.declarations import table_ids
 from harness.config.expand import expand
+from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import check_runs_fit
 from harness.planning.cost_model import MachineSpeeds

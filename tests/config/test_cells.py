@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.declarations import profile_names, table_ids
-from harness.config.expand import UNTRAINED, declared_cells, expand
-from harness.config.members import Expansion
+from harness.config.cells import UNTRAINED
+from harness.config.expand import declared_cells, expand
+from harness.config.expanded_table import Expansion
+from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
+from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.specs.linear import Linear
 from harness.specs.logistic import Logistic

@@ -8,9 +8,9 @@ from collections.abc import Callable
 import numpy as np
 import pytest
 
-from harness.config.declarations import profile_names
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
+from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS

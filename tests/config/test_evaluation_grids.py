@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.core.errors import ConfigError
 from harness.specs.choice import Choice
 from harness.specs.run_key import run_key

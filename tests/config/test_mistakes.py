@@ -8,11 +8,8 @@ from pathlib import Path
 
 import pytest
 
-import harness
-from harness.config.declarations import output_root, project_root
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
-from tests.support import CHECKOUT
 
 Edit = Callable[[str, str, str], None]
 
@@ -245,23 +242,3 @@ def test_unknown_names_get_a_suggestion(edit: Edit) -> None:
     ):
         with pytest.raises(ConfigError, match=f"^{re.escape(problem)}"):
             expand(*arguments)
-
-
-def test_how_the_checkout_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a checkout is found from its subfolders, and that the code's own one only serves other folders.
-
-    Commands in other folders read the experiments beside the imported code, but write no results there.
-    """
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("HARNESS_ROOT", raising=False)
-    assert (project_root(), output_root()) == (CHECKOUT, tmp_path.resolve())
-    with monkeypatch.context() as moved:
-        moved.setattr(harness, "__file__", str(tmp_path / "harness" / "__init__.py"))
-        with pytest.raises(ConfigError, match="run in a checkout or set HARNESS_ROOT"):
-            project_root()
-    (tmp_path / "experiments" / "recipes").mkdir(parents=True)
-    monkeypatch.chdir(tmp_path / "experiments")
-    assert project_root() == output_root() == tmp_path.resolve()
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "elsewhere"))
-    with pytest.raises(ConfigError, match="elsewhere contains no experiments/recipes"):
-        project_root()

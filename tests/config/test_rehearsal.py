@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.declarations import table_ids
 from harness.config.expand import expand
 from harness.config.rehearsal import rehearsed
+from harness.config.table_file import table_ids
 from harness.specs.choice import Choice
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain

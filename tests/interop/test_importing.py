@@ -16,8 +16,8 @@ import torchvision
 from safetensors.torch import save_file
 from torchvision.transforms.v2 import functional as F
 
-from harness.config.declarations import named_file
 from harness.config.expand import expand
+from harness.config.experiment_files import named_file
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.config.declarations import table_ids
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
+from harness.config.table_file import table_ids
 from harness.core.from_dict import structure
 from harness.planning.budget import runs_by_table, select_within_budget
 from harness.planning.cost_model import MachineSpeeds, RunCost, read_network_costs

@@ -9,8 +9,8 @@ import torch
 from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
-from harness.config.declarations import profile_names
 from harness.config.expand import expand
+from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth import filters
 from harness.models.byol_networks import Classifier

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.planning.plan import Plan
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.core.units import format_duration
 from harness.execution.progress_file import RunProgress
 from harness.execution.run_observer import RunObserver

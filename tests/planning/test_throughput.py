@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.core.from_dict import structure
 from harness.execution.context import RunContext
 from harness.execution.run import execute

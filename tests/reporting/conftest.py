@@ -1,18 +1,14 @@
 """Fixtures that build tables for the reporting tests, from fixed or generated results."""
 
 from __future__ import annotations
-
-import hashlib
-import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache
-
-import pytest
-
-from harness.config.declarations import table_ids
-from harness.config.expand import declared_cells, expand
-from harness.config.members import Expansion
+from harness.config.expand import declared_cells
+from harness.config.expand import expand
+from harness.config.expanded_table import Expansion
+from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
@@ -21,6 +17,9 @@ from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.store import Stored
+import hashlib
+import math
+import pytest
 
 TOP1 = "linear_imagenet.top1"
 

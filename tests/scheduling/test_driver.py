@@ -17,7 +17,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.planning.plan import Plan, subject_of
 from harness.planning.site import Site
 from harness.tracking.lease import read_owner

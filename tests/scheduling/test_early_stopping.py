@@ -17,7 +17,7 @@ pytest.importorskip("ray.tune")
 
 from harness.cli import main
 from harness.config.expand import expand
-from harness.config.sweeps import stopped_file
+from harness.config.search_state import stopped_file
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import Plan
 from harness.scheduling.demand import ResourceDemand

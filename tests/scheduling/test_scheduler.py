@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.planning.plan import Plan, PlannedRun, RunStatus, subject_of
 
 pytest.importorskip("ray.tune")

@@ -10,7 +10,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute

@@ -36,7 +36,8 @@ from PIL import Image
 
 from harness.commands.report import _report_from
 from harness.config.expand import expand, expanded
-from harness.config.sweeps import as_table, read_sweep
+from harness.config.sweep_file import read_sweep
+from harness.config.sweep_table import as_table
 from harness.core.errors import UserError
 from harness.core.limited_process import ROOM, run_limited
 from harness.data.preparation.catalogue import READERS, find_reader

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.declarations import named_file
+from harness.config.experiment_files import named_file
 from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from harness.config.declarations import table_ids
 from harness.config.expand import expand
+from harness.config.table_file import table_ids
 from harness.specs.choice import Choice
 
 

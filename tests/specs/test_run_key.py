@@ -13,8 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import expand
+from harness.config.experiment_files import profile_names
+from harness.config.table_file import table_ids
 from harness.core.from_dict import structure
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Objective, Pretrain

@@ -12,9 +12,9 @@ import numpy as np
 import pytest
 from torch import nn
 
-from harness.config.declarations import names_of, profile_names, read_as
 from harness.config.expand import expand
-from harness.config.yaml_document import read_yaml
+from harness.config.experiment_files import names_of, profile_names
+from harness.config.yaml_document import read_as, read_yaml
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.declarations import project_root
+from harness.core.paths import project_root
 
 SHELLCHECK = Path(sys.executable).parent / "shellcheck"
 LEFT_OUT = {".git", ".venv", ".harness", ".hypothesis", ".mypy_cache", ".pytest_cache", ".ruff_cache"}

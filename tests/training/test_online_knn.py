@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import expand
+from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
+from harness.config.table_file import table_ids
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.online_knn import online_images, online_knn
 from harness.models.resnet import ResNet

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import Point

@@ -7,11 +7,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from harness.config.declarations import named_file, read_table
-from harness.config.expand import UNTRAINED, declared_cells
-from harness.config.members import Expansion, Member, training
+from harness.config.cells import UNTRAINED
+from harness.config.expand import declared_cells
+from harness.config.expanded_table import Expansion, Member, training
+from harness.config.experiment_files import named_file
 from harness.config.search_space import Search
-from harness.config.sweeps import SweepFile, as_table, is_method, method_title, varied
+from harness.config.sweep_file import SweepFile, is_method
+from harness.config.sweep_table import as_table, method_title, varied
+from harness.config.table_file import read_table
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import LabelValue, PaperNumber, Row, TableLayout

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from harness.config.members import Member, Replaced, training
+from harness.config.expanded_table import Member, Replaced, training
 
 
 def notable_replacements(members: Iterable[Member]) -> dict[str, tuple[Replaced, ...]]:

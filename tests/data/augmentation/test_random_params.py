@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.stats import chisquare
 
-from harness.config.declarations import project_root
 from harness.core.from_dict import structure
+from harness.core.paths import project_root
 from harness.data.augmentation import randaugment
 from harness.data.augmentation.random_params import (
     RANDAUGMENT_OPERATIONS,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from harness.config.declarations import OF_EVALUATION
+from harness.config.table_file import OF_EVALUATION
 from harness.specs.base import Declaration, Run, Spec, Subject
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import by_dotted_name, plain

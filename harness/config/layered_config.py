@@ -1,19 +1,21 @@
-"""Build the settings of a run from a YAML file, the changes that table cells and profiles make, and default values."""
+"""Keep the values of a YAML file together with the changes of table cells and profiles, and their origins."""
 
 from __future__ import annotations
-
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import fields, is_dataclass
+from collections.abc import Callable
+from collections.abc import Mapping
+from collections.abc import Sequence
+from dataclasses import fields
+from dataclasses import is_dataclass
 from functools import cache
-from typing import Any, TypeVar, get_type_hints
-
-from harness.config.declarations import named_file
-from harness.config.site_settings import data_folder
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, structure, unknown
-from harness.specs.datasets import DATASETS, find_own
+from harness.core.from_dict import StructureError
+from harness.core.from_dict import structure
+from harness.core.from_dict import unknown
 from harness.specs.own_method import SETTINGS
+from typing import Any
+from typing import TypeVar
+from typing import get_type_hints
 
 T = TypeVar("T")
 
@@ -112,62 +114,3 @@ def _child(target: Any, name: str, key: str, where: str) -> Any:
     if name not in target:
         raise ConfigError(f"{where}: {key}: {unknown(name, target)}")
     return target[name]
-
-
-def with_knobs(layers: Layers, cls: type) -> Layers:
-    """Add default values for all optional settings that a file leaves out, so that cells can change these settings."""
-    for key, value in _knobs(cls).items():
-        section = key.rpartition(".")[0]
-        there = not section or (layers.has(section) and isinstance(layers.get(section), dict))
-        if there and not layers.has(key):
-            layers.add(key, value)
-    return layers
-
-
-@cache
-def _knobs(cls: type) -> dict[str, Any]:
-    """Return the default values of all optional settings in a dataclass, by dotted key."""
-    knobs: dict[str, Any] = {}
-    hints = get_type_hints(cls)
-    for field in fields(cls):
-        if is_dataclass(hint := hints[field.name]) and isinstance(hint, type):
-            knobs |= {f"{field.name}.{key}": value for key, value in _knobs(hint).items()}
-        elif "neutral" in field.metadata:
-            knobs[field.name] = field.metadata["neutral"]
-    return knobs
-
-
-def with_views(layers: Layers) -> Layers:
-    """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
-    if layers.has("data.views") and isinstance(name := layers.get("data.views"), str):
-        layers.include("data.views", named_file("views", name, layers.where("data.views")))
-    return layers
-
-
-def with_view(layers: Layers) -> Layers:
-    """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
-    if isinstance(told := layers.get("data.view"), str):
-        where = layers.where("data.view")
-        name, _, part = told.partition(".")
-        document = named_file("views", name, where)
-        if part not in document.data:
-            raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{told}'")
-        layers.include("data.view", document, part)
-    return layers
-
-
-def complete(layers: Layers, added: Mapping[str, Any]) -> Layers:
-    """Return a copy of `layers` that also contains the values in `added` and the properties of the dataset."""
-    layers = layers.copy()
-    for key, value in added.items():
-        layers.add(key, value)
-    if layers.has("data.dataset"):  # if no dataset is named, the later check of all settings reports this
-        name = layers.get("data.dataset")
-        if isinstance(name, str) and name not in DATASETS:
-            find_own(data_folder())
-        if not isinstance(name, str) or name not in DATASETS:
-            problem = unknown(name, DATASETS, "dataset")
-            raise ConfigError(f"{layers.where('data.dataset')}: data.dataset: {problem}")
-        for fact, value in DATASETS[name].identity().items():
-            layers.add(f"data.{fact}", value)
-    return layers

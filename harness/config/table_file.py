@@ -1,19 +1,14 @@
-"""Find the files in experiments/, and read those that declare tables."""
+"""Read the files in experiments/tables, which declare the runs that each table needs."""
 
 from __future__ import annotations
 
-import os
 import re
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
-import harness
-from harness.config.yaml_document import Document, read_yaml, shown
-from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, structure, unknown
+from harness.config.experiment_files import folder_of_kind, named_file
+from harness.config.yaml_document import Document, read_as
 
-T = TypeVar("T")
 OF_EVALUATION = "evaluate."  # prefix of settings that belong to the evaluation
 
 
@@ -70,91 +65,10 @@ class TableFile:
     seeds_of: Literal["subject", "evaluation"] = "subject"
 
 
-def project_root() -> Path:
-    """Return the folder that contains experiments/ and tables/, which is only read.
-
-    If the command does not run in a checkout, this is the checkout from which `harness` is imported, or the installed
-    package, which contains copies of the two folders.
-    """
-    package = Path(harness.__file__).resolve().parent
-    root = _checkout_here() or next(filter(_is_root, (package, package.parent)), None)
-    if root is None:
-        raise ConfigError(f"{package} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
-    return root
-
-
-def output_root() -> Path:
-    """Return the folder below which results are written: the checkout, or the working directory if it is in none."""
-    return _checkout_here() or Path.cwd().resolve()
-
-
-def _checkout_here() -> Path | None:
-    """Return the checkout that HARNESS_ROOT names, or else the one that contains the working directory, if any."""
-    named = os.environ.get("HARNESS_ROOT")
-    if named:
-        root = Path(named).resolve()
-        if not _is_root(root):
-            raise ConfigError(f"HARNESS_ROOT={named} contains no experiments/recipes; set it to a checkout")
-        return root
-    here = Path.cwd().resolve()
-    return next((folder for folder in (here, *here.parents) if _is_root(folder)), None)
-
-
-def _is_root(folder: Path) -> bool:
-    return (folder / "experiments" / "recipes").is_dir()
-
-
-def read_as(cls: type[T], document: Document) -> T:
-    """Convert the content of a YAML file to a dataclass; errors name the file and line."""
-    try:
-        return structure(cls, document.data)
-    except StructureError as error:
-        raise document.error(error.key, error.problem) from None
-
-
-# the kinds of files in experiments/; each kind has its own folder, which is named like the kind
-Kind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]
-
-_ONE: dict[Kind, str] = {
-    "recipes": "recipe",
-    "evaluations": "evaluation",
-    "profiles": "profile",
-    "tables": "table",
-    "views": "views",
-    "imported": "imported encoder",
-}
-
-
-def folder_of_kind(kind: Kind) -> Path:
-    """Return experiments/<kind>; for imported encoders, it is below the folder to which results are written."""
-    return (output_root() if kind == "imported" else project_root()) / "experiments" / kind
-
-
-def named_file(kind: Kind, name: str, where: str | None = None) -> Document:
-    """Read experiments/<kind>/<name>.yaml; if there is no such file, the error suggests an existing name.
-
-    `where` is the file and line that contain the name, or None if the user typed the name.
-    """
-    folder = folder_of_kind(kind)
-    path = folder / f"{name}.yaml"
-    if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
-        raise ConfigError(f"{where or shown(folder)}: {unknown(name, names_of(kind), _ONE[kind])}")
-    return read_yaml(path)
-
-
 def table_ids() -> list[str]:
     """Return the ids of all declared tables in the paper's order, such as `5b` for table5b.yaml."""
     folder = folder_of_kind("tables")
     return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=paper_order)
-
-
-def profile_names() -> list[str]:
-    return names_of("profiles")
-
-
-def names_of(kind: Kind) -> list[str]:
-    """Return the names of all files of one kind in experiments/, such as all recipes."""
-    return sorted(path.stem for path in folder_of_kind(kind).glob("*.yaml"))
 
 
 def paper_order(table: str) -> tuple[bool, list[tuple[int, str]]]:

@@ -1,4 +1,4 @@
-"""Measure one data loader in its own process, with `python bench/peers.py SYSTEM SAMPLE FOLDER`.
+"""Measure one data loader in its own process, with `python bench/loader_peers.py SYSTEM SAMPLE FOLDER`.
 
 The process uses the CPU cores on which it was started, with one thread or worker process for each core. After a
 warm-up, the process prints `ready`. Each line on stdin starts a round of measurements. The result of a round is printed

@@ -12,7 +12,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.sweeps import SweepFile, as_table, read_sweep
+from harness.config.sweep_file import SweepFile, read_sweep
+from harness.config.sweep_table import as_table
 from harness.core.errors import ConfigError
 
 VALUES = st.one_of(

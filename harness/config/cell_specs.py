@@ -1,0 +1,187 @@
+"""Build the specs of a cell from its recipe and evaluation, its changes, and the profile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+from typing import Any, TypeVar
+
+from harness.config.cells import _Change, _Declared
+from harness.config.defaults import complete, with_knobs
+from harness.config.expanded_table import Replaced
+from harness.config.experiment_files import named_file
+from harness.config.layered_config import Layers
+from harness.config.profile import FieldMap, ProfileFile, scale
+from harness.config.table_file import OF_EVALUATION, TableFile
+from harness.config.views import with_view, with_views
+from harness.config.yaml_document import Document
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown
+from harness.specs.base import Declaration
+from harness.specs.kinds import EVALUATION_CONFIGS
+from harness.specs.pretraining import Imported, Pretrain, RandomEncoder
+from harness.specs.run_key import by_dotted_name, plain
+from harness.specs.validation import check_pretrain
+
+# the settings that can name a file in experiments/views
+_VIEWS = ("data.views", "data.view")
+_OF_NO_SUBJECT: dict[str, Any] = {"seed": 0, "subject": ""}
+
+# an evaluation that does not name its encoder yet, and the settings that the profile replaced
+_Scaled = tuple[Declaration, tuple[Replaced, ...]]
+S = TypeVar("S")
+
+
+@dataclass(frozen=True)
+class _Source:
+    """A table file and the profile that is applied to it, with caches for files that several cells use.
+
+    `profiles` begins with this profile, and continues with those that it extends.
+    """
+
+    table: TableFile
+    document: Document
+    profiles: Sequence[tuple[ProfileFile, Document]]
+    # a cache of evaluations by name, for cells that change no setting of the evaluation
+    evaluations: dict[str, _Scaled] = field(default_factory=dict)
+    recipes: dict[str, Layers] = field(default_factory=dict)  # the content of each recipe, by the name of the recipe
+
+    def maps(self, section: str, name: str) -> dict[str, list[tuple[FieldMap, str]]]:
+        """Return the profile's conversion rules for each setting of a recipe or evaluation, with their file and line.
+
+        Conversion rules that apply only to the given recipe or evaluation come before general rules, and all rules of a
+        profile before those of the profile that it extends.
+        """
+        maps: dict[str, list[tuple[FieldMap, str]]] = {}
+        for profile, document in self.profiles:
+            for where, own in ((f"own.{name}", profile.own.get(name, {})), (section, profile.section(section))):
+                for key, how in own.items():
+                    maps.setdefault(key, []).append((how, document.where(f"{where}.{key}")))
+        return maps
+
+
+def _first(cell: _Declared, source: _Source) -> tuple[Pretrain | RandomEncoder, tuple[Replaced, ...]]:
+    """Return the spec (with seed 0) of the encoder that a cell evaluates, and the settings replaced by the profile."""
+    paper, spec, tuned = _pretrain(cell, source)
+    if not cell.untrained:
+        return spec, _differences(paper, spec, tuned)
+    theirs, ours = (
+        RandomEncoder(kind="random", encoder=model.encoder, width=model.width, norm=model.norm, seed=0)
+        for model in (paper.model, spec.model)
+    )
+    return ours, _differences(theirs, ours, tuned)
+
+
+def _differences(paper: object, here: object, tuned: Collection[str], of: str = "") -> tuple[Replaced, ...]:
+    """List the settings in which the paper's run and ours differ; a setting that one of them lacks counts as None.
+
+    Numeric precision is ignored, because the paper does not state it and the cells of a table never differ in it.
+    """
+    if paper == here:
+        return ()
+    theirs, ours = (dict(by_dotted_name(plain(spec), of)) for spec in (paper, here))
+    names = dict.fromkeys(name for name in (*theirs, *ours) if name != f"{of}precision")
+    pairs = ((name, theirs.get(name), ours.get(name)) for name in names)
+    return tuple(
+        Replaced(name, one, other, name.removeprefix(of) in tuned) for name, one, other in pairs if one != other
+    )
+
+
+def _imported(cell: _Declared) -> Imported:
+    """Return the imported encoder that a file in experiments/imported describes."""
+    assert cell.imported is not None, "the cell has no imported encoder"
+    layers = Layers(named_file("imported", cell.imported, cell.recipe_where), drop=("source",))
+    layers.add("kind", "imported")
+    return layers.build(Imported, lambda _spec: None)
+
+
+def _pretrain(cell: _Declared, source: _Source) -> tuple[Pretrain, Pretrain, set[str]]:
+    """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale.
+
+    Also return the names of the settings that the profile converts by a special rule because of the cell's changes.
+    """
+    if cell.recipe not in source.recipes:
+        recipe = named_file("recipes", cell.recipe, cell.recipe_where)
+        source.recipes[cell.recipe] = with_knobs(with_views(Layers(recipe, drop=("expected", "about"))), Pretrain)
+    # this seed is only a placeholder, which the seeds of the table replace later
+    added = {"kind": "pretrain", "seed": 0}
+
+    def build(layers: Layers) -> Pretrain:
+        return complete(layers, added).build(Pretrain, check_pretrain).canonical()
+
+    return _scaled(source.recipes[cell.recipe], cell.changes, with_views, build, source, ("pretrain", cell.recipe))
+
+
+def _scaled(
+    own: Layers,
+    changes: Mapping[str, _Change],
+    with_settings: Callable[[Layers], Layers],
+    build: Callable[[Layers], S],
+    source: _Source,
+    section: tuple[str, str],
+) -> tuple[S, S, set[str]]:
+    """Apply a cell's changes and the profile to a recipe or an evaluation.
+
+    Return the spec at the paper's scale, the spec at the profile's scale, and the names of the settings that the
+    profile converts by a special rule because of the changes. If the table gives values for the profile's scale, there
+    is no spec at the paper's scale, and both specs are the same.
+
+    Args:
+        own: the recipe or evaluation without the changes.
+        changes: the new values of the cell.
+        with_settings: a function that replaces the name of a file in experiments/views by the settings in this file.
+        build: a function that checks all values and returns the spec.
+        source: the table and the profile.
+        section: the kind of run and the name of the recipe or evaluation, for which the profile has rules.
+
+    """
+    what, maps = "recipe" if section[0] == "pretrain" else "evaluation", source.maps(*section)
+
+    def changed(layers: Layers, keys: Collection[str]) -> Layers:
+        for key in (key for key in changes if key in keys):
+            layers.set(key, changes[key].value, changes[key].where)
+            layers = with_settings(layers) if key in _VIEWS else layers
+        return layers
+
+    if source.table.values == "profile":
+        # the files in experiments/views are at the paper's scale, so the profile must convert them
+        layers = changed(own.copy(), _VIEWS)
+        scale(layers, own, maps, what)
+        spec = build(changed(layers, changes.keys() - {*_VIEWS}))
+        return spec, spec, set()
+    layers = changed(own.copy(), changes)
+    paper = build(layers)  # this also checks the paper's values, before the profile replaces some of them
+    tuned = scale(layers, own, maps, what)
+    return paper, build(layers), tuned
+
+
+def _evaluation_of(cell: _Declared, source: _Source) -> _Scaled:
+    """Return the evaluation of a cell.
+
+    If several cells use the same evaluation without changes, it is built only once.
+    """
+    if cell.evaluation:
+        return _evaluation(cell, source)
+    if cell.evaluate not in source.evaluations:
+        source.evaluations[cell.evaluate] = _evaluation(cell, source)
+    return source.evaluations[cell.evaluate]
+
+
+def _evaluation(cell: _Declared, source: _Source) -> _Scaled:
+    """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
+    own = Layers(named_file("evaluations", cell.evaluate, cell.evaluate_where), drop=("about",))
+    forms = EVALUATION_CONFIGS
+    kind = next((name for name in forms if own.has("kind") and name == own.get("kind")), None)
+    if kind is None:
+        problem = unknown(own.get("kind"), forms, "kind of evaluation") if own.has("kind") else "is missing"
+        raise ConfigError(f"{own.where('kind')}: kind: {problem}")
+    form = forms[kind]
+    names = {one.name for one in fields(form)}  # type: ignore[arg-type]  # a dataclass
+    added = {name: value for name, value in _OF_NO_SUBJECT.items() if name in names}
+
+    def build(layers: Layers) -> Declaration:
+        return complete(layers, added).build(form, form.check).canonical()
+
+    own = with_knobs(own, form)
+    paper, scaled, tuned = _scaled(own, cell.evaluation, with_view, build, source, (kind, cell.evaluate))
+    return scaled, _differences(paper, scaled, tuned, OF_EVALUATION)

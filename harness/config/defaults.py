@@ -1,0 +1,54 @@
+"""Add the settings that a file does not state: default values, and the properties of the dataset."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
+from functools import cache
+from typing import Any, get_type_hints
+
+from harness.config.layered_config import Layers
+from harness.config.site_settings import data_folder
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown
+from harness.specs.datasets import DATASETS, find_own
+
+
+def with_knobs(layers: Layers, cls: type) -> Layers:
+    """Add default values for all optional settings that a file leaves out, so that cells can change these settings."""
+    for key, value in _knobs(cls).items():
+        section = key.rpartition(".")[0]
+        there = not section or (layers.has(section) and isinstance(layers.get(section), dict))
+        if there and not layers.has(key):
+            layers.add(key, value)
+    return layers
+
+
+@cache
+def _knobs(cls: type) -> dict[str, Any]:
+    """Return the default values of all optional settings in a dataclass, by dotted key."""
+    knobs: dict[str, Any] = {}
+    hints = get_type_hints(cls)
+    for field in fields(cls):
+        if is_dataclass(hint := hints[field.name]) and isinstance(hint, type):
+            knobs |= {f"{field.name}.{key}": value for key, value in _knobs(hint).items()}
+        elif "neutral" in field.metadata:
+            knobs[field.name] = field.metadata["neutral"]
+    return knobs
+
+
+def complete(layers: Layers, added: Mapping[str, Any]) -> Layers:
+    """Return a copy of `layers` that also contains the values in `added` and the properties of the dataset."""
+    layers = layers.copy()
+    for key, value in added.items():
+        layers.add(key, value)
+    if layers.has("data.dataset"):  # if no dataset is named, the later check of all settings reports this
+        name = layers.get("data.dataset")
+        if isinstance(name, str) and name not in DATASETS:
+            find_own(data_folder())
+        if not isinstance(name, str) or name not in DATASETS:
+            problem = unknown(name, DATASETS, "dataset")
+            raise ConfigError(f"{layers.where('data.dataset')}: data.dataset: {problem}")
+        for fact, value in DATASETS[name].identity().items():
+            layers.add(f"data.{fact}", value)
+    return layers

@@ -1,0 +1,49 @@
+"""Find and read the files in experiments/ by their kind and name."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Literal
+
+from harness.config.yaml_document import Document, read_yaml
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown
+from harness.core.paths import output_root, project_root, shown
+
+# the kinds of files in experiments/; each kind has its own folder, which is named like the kind
+Kind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]
+
+_ONE: dict[Kind, str] = {
+    "recipes": "recipe",
+    "evaluations": "evaluation",
+    "profiles": "profile",
+    "tables": "table",
+    "views": "views",
+    "imported": "imported encoder",
+}
+
+
+def folder_of_kind(kind: Kind) -> Path:
+    """Return experiments/<kind>; for imported encoders, it is below the folder to which results are written."""
+    return (output_root() if kind == "imported" else project_root()) / "experiments" / kind
+
+
+def named_file(kind: Kind, name: str, where: str | None = None) -> Document:
+    """Read experiments/<kind>/<name>.yaml; if there is no such file, the error suggests an existing name.
+
+    `where` is the file and line that contain the name, or None if the user typed the name.
+    """
+    folder = folder_of_kind(kind)
+    path = folder / f"{name}.yaml"
+    if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
+        raise ConfigError(f"{where or shown(folder)}: {unknown(name, names_of(kind), _ONE[kind])}")
+    return read_yaml(path)
+
+
+def profile_names() -> list[str]:
+    return names_of("profiles")
+
+
+def names_of(kind: Kind) -> list[str]:
+    """Return the names of all files of one kind in experiments/, such as all recipes."""
+    return sorted(path.stem for path in folder_of_kind(kind).glob("*.yaml"))

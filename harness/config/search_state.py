@@ -1,0 +1,43 @@
+"""Read what a search remembers between its starts: the trainings that it stopped, and the time that it took."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TypeVar
+
+from harness.config.sweep_file import sweep_folder
+from harness.core.errors import ConfigError
+from harness.core.from_dict import structure
+from harness.core.paths import shown
+
+T = TypeVar("T")
+
+
+def stopped_file(name: str, profile: str) -> Path:
+    """Return the path of the file that lists the trainings which a search has stopped early."""
+    return sweep_folder(name) / profile / "stopped.json"
+
+
+def stopped_early(name: str, profile: str) -> dict[str, int]:
+    """Return after how many updates a search has stopped trainings, by the key of the training."""
+    return _state_of_search(stopped_file(name, profile), dict[str, int])
+
+
+def elapsed_file(name: str, profile: str) -> Path:
+    """Return the path of the file that says how long a search has taken."""
+    return sweep_folder(name) / profile / "elapsed_hours.json"
+
+
+def elapsed_hours(name: str, profile: str) -> float:
+    """Return for how many hours runs of a search were executed, without the time in which it was interrupted."""
+    return _state_of_search(elapsed_file(name, profile), float)
+
+
+def _state_of_search(path: Path, form: type[T]) -> T:
+    try:
+        return structure(form, json.loads(path.read_bytes()))
+    except FileNotFoundError:
+        return form()
+    except ValueError as error:
+        raise ConfigError(f"{shown(path)} is damaged ({error}); delete it, and the search writes it again") from None

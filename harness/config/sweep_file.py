@@ -1,0 +1,156 @@
+"""Read and write the file that declares a user's own sweep."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, Literal
+
+import yaml
+
+from harness.config.search_space import Search
+from harness.config.site_settings import experiments_folder
+from harness.config.table_file import table_ids
+from harness.config.yaml_document import Document, read_as, read_yaml
+from harness.core.file_io import write_for_user
+
+DECLARATION = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
+# the command-line option that corresponds to each key of a declaration
+OPTIONS = {
+    "sweep": "--name",
+    "recipe": "RECIPE",
+    "encoders": "ENCODER",
+    "evaluate": "--evaluate",
+    "seeds": "--seeds",
+    "data": "--data",
+    "method": "--method",
+    "beside": "--beside",
+    "grid": "--grid",
+    "paired": "--paired",
+    "search": "--over",
+    "set": "--set",
+    "values": "--paper-scale",
+    "test": "--test",
+}
+_NAME = re.compile(r"(?!table|figure)[A-Za-z0-9][A-Za-z0-9_.+-]{0,99}")
+_SECTION = re.compile(r"^(?:cells\[\d+\]\.)?(?:grid|set)\.")
+_RECIPE_OF_CELL = re.compile(r"cells\[\d+\]\.recipe")
+
+
+@dataclass(frozen=True, kw_only=True)
+class SweepFile:
+    """The declaration of a sweep: which values of which settings are compared.
+
+    Settings are named as in recipes. The names of settings of the evaluation begin with `evaluate.`.
+
+    Attributes:
+        recipe, evaluate: the names of files in experiments/recipes and experiments/evaluations.
+        encoders: names of imported encoders, which are evaluated instead of training a recipe.
+        seeds: the number of seeds for each combination of values; they are counted from `first_seed`.
+        data: a dataset that replaces the dataset of the recipe and of the evaluation.
+        method: the Python file of a user's own method, relative to the file of the declaration.
+        beside: recipes and files of own methods that become further rows. An own method gets all other settings of
+            `recipe`. The values in `grid` and `paired` do not apply to these rows.
+        grid: for each setting, a list of values or a range such as `log:0.01:1:5`. Every combination becomes a cell.
+        paired: lists or ranges of the same length, whose first values belong together, and so on.
+        set: settings that have the same new value in every cell.
+        values: whether values are used as they are (`profile`), or stand for the paper's scale and are converted by the
+            profile, as in the paper's tables (`paper`).
+        test: whether the report shows the test result of only the best cell (`chosen`), or of every cell (`all`).
+        search: how the values in `paired` were chosen, if `harness search` has chosen them.
+
+    """
+
+    sweep: str
+    recipe: str = ""
+    encoders: tuple[str, ...] = ()
+    evaluate: str = "linear_imagenet"
+    seeds: int = 1
+    first_seed: int = 0
+    data: str | None = None
+    method: str | None = None
+    beside: tuple[str, ...] = ()
+    grid: dict[str, Any] = field(default_factory=dict)
+    paired: dict[str, Any] = field(default_factory=dict)
+    set: dict[str, Any] = field(default_factory=dict)
+    values: Literal["profile", "paper"] = "profile"
+    test: Literal["chosen", "all"] = "chosen"
+    search: Search | None = None
+
+    def text(self) -> str:
+        """Return the content of the YAML file that declares this sweep; settings with default values are left out."""
+        defaults = asdict(SweepFile(sweep=""))
+        told = {key: value for key, value in asdict(self).items() if value != defaults[key]}
+        return yaml.safe_dump(told, sort_keys=False, default_flow_style=None, width=120, allow_unicode=True)
+
+
+@dataclass(frozen=True)
+class SweepDocument(Document):
+    """The document of a sweep, which also finds the lines that set the values of the sweep's cells.
+
+    `typed` means that the sweep was typed as a command; error messages then name an option instead of a line.
+    """
+
+    typed: bool = False
+
+    def where(self, key: str) -> str:
+        setting = _SECTION.sub("", key)
+        places = [key, *(f"{section}.{setting}" for section in ("search.over", "grid", "paired", "set"))]
+        places += ["beside"] if _RECIPE_OF_CELL.fullmatch(key) else []
+        places += ["data"] if setting.endswith("data.dataset") else ["encoders"] if key == "recipe" else []
+        place = next((one for one in places if one in self.lines), key)
+        return OPTIONS.get(place.partition(".")[0], "harness sweep") if self.typed else super().where(place)
+
+
+def sweep_names() -> list[str]:
+    """Return the names of the user's own sweeps."""
+    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{DECLARATION}"))
+
+
+def sweep_folder(name: str) -> Path:
+    """Return the folder that contains the declaration and the reports of a sweep."""
+    return experiments_folder() / name
+
+
+def declaration(name: str) -> Path:
+    """Return the path of the file that declares a sweep."""
+    return sweep_folder(name) / DECLARATION
+
+
+def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDocument]:
+    """Read the declaration of a sweep from a file, or from the text `typed`, which the command line has composed."""
+    read = read_yaml(path, typed)
+    document = SweepDocument(read.path, read.data, read.lines, typed=typed is not None)
+    sweep = read_as(SweepFile, document)
+    if not _NAME.fullmatch(sweep.sweep) or sweep.sweep in (*table_ids(), "tables", "figures", "sweeps"):
+        problem = "is the name of a table, or contains something other than letters, digits and _ . + -"
+        raise document.error("sweep", f"'{sweep.sweep}' {problem}; choose another name")
+    if not sweep.recipe and not sweep.encoders:
+        raise document.error("recipe", "is missing; name a file in experiments/recipes")
+    if not 1 <= sweep.seeds <= 1000:
+        raise document.error("seeds", f"must be 1 to 1000, not {sweep.seeds}")
+    return sweep, document
+
+
+def write_sweep(sweep: SweepFile, methods: Iterable[Path]) -> None:
+    """Write the declaration of a sweep, and copies of the files of its own methods, to the sweep's folder."""
+    folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
+    for path in methods:
+        write_for_user(folder / path.name, path.read_bytes(), remedy)
+    write_for_user(folder / DECLARATION, sweep.text().encode(), remedy)
+
+
+def method_files(sweep: SweepFile, document: Document) -> list[Path]:
+    """Return the paths of the files of a sweep's own methods; raise ConfigError if two files have the same name."""
+    named = [*filter(None, [sweep.method]), *filter(is_method, sweep.beside)]
+    found = {Path(name).name: document.path.parent / name for name in named}
+    if len(found) < len(named):
+        raise document.error("beside", "names two files with the same name, or a file twice; rename one of them")
+    return list(found.values())
+
+
+def is_method(name: str) -> bool:
+    """Return whether a row of a sweep comes from the file of an own method, and not from a recipe."""
+    return name.endswith(".py")
