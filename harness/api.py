@@ -4,30 +4,25 @@ They read the runs in HARNESS_HOME. Only `sweep` and `search` start runs and wri
 """
 
 from __future__ import annotations
-from collections.abc import Iterable
-from collections.abc import Mapping
-from collections.abc import Sequence
-from harness.commands.addresses import address_with_seed
-from harness.commands.addresses import resolve_cell
-from harness.commands.addresses import resolve_run_key
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
+
+import pandas as pd
+
+from harness.commands.addresses import address_with_seed, resolve_cell, resolve_run_key
 from harness.commands.output import print_warning
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
-from harness.commands.search import declare_search
-from harness.commands.search import run_search
-from harness.commands.selection import expand_tables
-from harness.commands.selection import parse_table_names
-from harness.commands.sweep_declaration import compose_sweep
-from harness.commands.sweep_declaration import save_sweep
-from harness.config.expanded_table import Expansion
-from harness.config.expanded_table import Member
+from harness.commands.search import declare_search, run_search
+from harness.commands.selection import expand_tables, parse_table_names
+from harness.commands.sweep_declaration import compose_sweep, save_sweep
+from harness.config.expanded_table import Expansion, Member
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import SeedResult
-from harness.reporting.tables.collect import collect_results
-from harness.specs.base import Subject
-from harness.specs.base import subject_of
+from harness.reporting.tables.collect import SeedResult, collect_results
+from harness.specs.base import Subject, subject_of
 from harness.specs.pretraining import Pretrain
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
@@ -35,12 +30,6 @@ from harness.tracking.record import FINISHED
 from harness.tracking.results import Live
 from harness.tracking.spec_file import read_spec
 from harness.tracking.sync import sync
-from typing import Any
-from typing import Literal
-from typing import TYPE_CHECKING
-from typing import TypedDict
-from typing import Unpack
-import pandas as pd
 
 if TYPE_CHECKING:
     from harness.evaluation.encoder import Encoder

@@ -1,46 +1,41 @@
 """Define the fixtures shared by the tests: the prepared digits dataset, float64 models, run folders and plans."""
 
 from __future__ import annotations
-from collections import defaultdict
-from collections.abc import Callable
-from collections.abc import Iterator
-from dataclasses import replace
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
-from harness.data.preparation import prepare_command
-from harness.data.preparation.prepare import prepare_dataset
-from harness.data.storage.prepared_dataset import Dataset
-from harness.data.storage.prepared_dataset import open_dataset
-from harness.execution import active_run
-from harness.execution.context import RunContext
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.machines import find_machine
-from harness.planning.plan import Plan
-from harness.planning.plan import make_plan
-from harness.specs.base import Spec
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain
-from harness.specs.run_key import run_key
-from harness.tracking.attempt import Attempt
-from harness.tracking.attempt import begin
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.sqlite_store import PREFIX
-from harness.tracking.sqlite_store import SqliteStore
-from hypothesis import settings
-from pathlib import Path
-from tests.support import FAIR_RAY
-from tests.support import copy_declarations
-from tests.support import python_path
-from typing import Any
+
 import errno
 import gc
 import importlib.util
 import os
-import pytest
 import shutil
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
 import torch
+from hypothesis import settings
+
+from harness.config.expand import expand
+from harness.config.expanded_table import Expansion
+from harness.data.preparation import prepare_command
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.execution import active_run
+from harness.execution.context import RunContext
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan, make_plan
+from harness.specs.base import Spec
+from harness.specs.linear import Linear
+from harness.specs.pretraining import Pretrain
+from harness.specs.run_key import plain, run_key
+from harness.tracking.attempt import Attempt, begin
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import Runs
+from harness.tracking.sqlite_store import PREFIX, SqliteStore
+from tests.support import FAIR_RAY, copy_declarations, python_path
 
 if not torch.cuda.is_available():  # tests.support.accelerator pretends to be a GPU
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.

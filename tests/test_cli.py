@@ -1,25 +1,24 @@
 """Test the command line: exit codes, one-line errors, and which libraries `harness plan` imports."""
 
 from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
 from collections.abc import Callable
-from harness.cli import VERBS
-from harness.cli import main
-from harness.cli import parse_arguments
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.cli import VERBS, main, parse_arguments
 from harness.config.expand import expand
 from harness.config.table_file import table_ids
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import Runs
-from pathlib import Path
-from tests.support import CHECKOUT
-from tests.support import copy_declarations
-from tests.support import python_path
-from typing import Any
-import json
-import os
-import pytest
-import subprocess
-import sys
+from tests.support import CHECKOUT, copy_declarations, python_path
 
 
 @pytest.fixture(autouse=True)

@@ -5,20 +5,18 @@ The command `python -m tools.deviation_docs` updates docs/deviations.md.
 """
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterator
+
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from harness.config.expand import declared_cells
-from harness.config.table_file import table_ids
-from harness.config.yaml_document import read_as
-from harness.config.yaml_document import read_yaml
-from harness.core.errors import ConfigError
-from harness.core.paths import project_root
-from harness.core.paths import shown
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.layouts.table_yaml import table_layout_ids
 from pathlib import Path
 from typing import Any
+
+from harness.config.expand import declared_cells
+from harness.config.table_file import table_ids
+from harness.config.yaml_document import read_as, read_yaml
+from harness.core.errors import ConfigError
+from harness.core.paths import project_root, shown
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""Build tables with other seeds than their own, as in `python -m bench.other_seeds 5a 5b --seeds 100 101 102`.
+"""Build tables with other seeds than their own, as in `python -m tools.other_seeds 5a 5b --seeds 100 101 102`.
 
 A profile can thus be tuned on other seeds, and then be evaluated on the seeds of the tables. The script works on a copy
 of experiments/ and tables/. It stores its runs in HARNESS_HOME like all other runs, and does not change the tables

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from harness.commands.selection import parse_table_names
 from harness.config.expand import expand
-from harness.config.members import Expansion
-from harness.config.sweeps import declared_names
+from harness.config.expanded_table import Expansion
+from harness.config.sweep_table import declared_names
 from harness.core.errors import ConfigError
 from harness.tracking.runs_folder import Runs
 

@@ -13,7 +13,7 @@ from harness.commands.import_ import import_encoder
 from harness.commands.sweep import plan_or_run, run_sweep
 from harness.commands.sweep_declaration import compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_sweep_options
-from harness.config.declarations import names_of
+from harness.config.experiment_files import names_of
 
 
 def add_arguments(parser: ArgumentParser) -> None:

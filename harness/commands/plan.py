@@ -1,51 +1,30 @@
 """`harness plan`: show which runs are missing, and what they cost."""
 
 from __future__ import annotations
+
 from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import asdict
-from dataclasses import dataclass
-from harness.commands.arguments import add_json
-from harness.commands.arguments import add_selection
-from harness.commands.arguments import non_negative_hours
-from harness.commands.arguments import positive_int
-from harness.commands.output import pluralize
-from harness.commands.output import print_json
-from harness.commands.output import print_line
-from harness.commands.output import print_table
-from harness.commands.output import text_table
-from harness.commands.planning import plan_runs
-from harness.commands.planning import warn_of_changed_code
-from harness.commands.selection import expand_tables
-from harness.commands.selection import filter_cells
-from harness.commands.selection import parse_table_names
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
+from harness.commands.output import pluralize, print_json, print_line, print_table, text_table
+from harness.commands.planning import plan_runs, warn_of_changed_code
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.expanded_table import Expansion
 from harness.core.errors import ConfigError
-from harness.planning.budget import BudgetSelection
-from harness.planning.budget import TableRuns
-from harness.planning.budget import runs_by_table
-from harness.planning.budget import select_within_budget
+from harness.planning.budget import BudgetSelection, TableRuns, runs_by_table, select_within_budget
 from harness.planning.cost_model import Speed
-from harness.planning.disk_space import kept_disk_bytes
-from harness.planning.disk_space import peak_disk_bytes
+from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.gpu_sharing import MIN_UPDATE_S
 from harness.planning.gpus import ClusterGpus
-from harness.planning.plan import Plan
-from harness.planning.plan import PlannedRun
-from harness.planning.plan import total_device_hours
+from harness.planning.plan import Plan, PlannedRun, total_device_hours
 from harness.planning.progress import run_title
-from harness.planning.site import Site
-from harness.planning.site import read_site
-from harness.planning.wall_time import GpuAllocation
-from harness.planning.wall_time import SINGLE_DEVICE
-from harness.planning.wall_time import wall_hours
-from harness.planning.workers import check_no_bfloat16
-from harness.planning.workers import choose_worker_counts
-from harness.planning.workers import fewest_gpus
-from harness.planning.workers import runs_needing_recomputation
+from harness.planning.site import Site, read_site
+from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, wall_hours
+from harness.planning.workers import check_no_bfloat16, choose_worker_counts, fewest_gpus, runs_needing_recomputation
 from harness.specs.costs import Form
-from typing import Any
 
 
 @dataclass(frozen=True, kw_only=True)

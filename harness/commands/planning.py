@@ -6,11 +6,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from harness.commands.output import print_warning
-from harness.config.declarations import profile_names, table_ids
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
+from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
-from harness.config.sweeps import sweep_folder, sweep_names
+from harness.config.sweep_file import sweep_folder, sweep_names
+from harness.config.table_file import table_ids
 from harness.planning.cost_model import MachineSpeeds
 from harness.planning.gpu_sharing import with_gpu_sharing
 from harness.planning.machines import find_machine

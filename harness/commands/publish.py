@@ -1,31 +1,25 @@
 """`harness publish`: write an encoder or all results for the web."""
 
 from __future__ import annotations
+
 from argparse import ArgumentParser
-from collections.abc import Collection
-from collections.abc import Mapping
-from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
+
 from harness.commands.addresses import resolve_cell
 from harness.commands.arguments import add_profile
 from harness.commands.datasets import inspect_datasets
 from harness.commands.output import print_line
 from harness.commands.planning import plan_runs
-from harness.commands.rendering import ReportDestination
-from harness.commands.rendering import read_layouts
-from harness.commands.rendering import render_report
-from harness.commands.results import read_results_without_sync
-from harness.commands.results import sync_and_read_results
-from harness.commands.selection import expand_tables
-from harness.commands.selection import parse_table_names
+from harness.commands.rendering import ReportDestination, read_layouts, render_report
+from harness.commands.results import read_results_without_sync, sync_and_read_results
+from harness.commands.selection import expand_tables, parse_table_names
 from harness.core.atomic_write import write_whole
 from harness.core.errors import ConfigError
 from harness.core.paths import shown
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
 from harness.tracking.results_file import write_results_file
-from pathlib import Path
-from statistics import mean
 
 ALL_RESULTS = "results"
 

@@ -1,50 +1,35 @@
 """`harness rehearse`: execute short versions of the runs that the tables need, and report problems."""
 
 from __future__ import annotations
+
+import fcntl
+import shutil
 from argparse import ArgumentParser
-from collections.abc import Iterator
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from harness.commands.arguments import add_cells
-from harness.commands.arguments import add_profile
-from harness.commands.arguments import add_table_names
+
+from harness.commands.arguments import add_cells, add_profile, add_table_names
 from harness.commands.datasets import ensure_datasets
-from harness.commands.output import pluralize
-from harness.commands.output import print_line
-from harness.commands.output import print_table
-from harness.commands.output import text_table
-from harness.commands.plan import PlanOptions
-from harness.commands.plan import print_cost_summary
+from harness.commands.output import pluralize, print_line, print_table, text_table
+from harness.commands.plan import PlanOptions, print_cost_summary
 from harness.commands.planning import plan_runs
-from harness.commands.rendering import build_tables
-from harness.commands.rendering import read_layouts
-from harness.commands.rendering import report_folder
+from harness.commands.rendering import build_tables, read_layouts, report_folder
 from harness.commands.results import sync_and_read_results
-from harness.commands.selection import expand_tables
-from harness.commands.selection import filter_cells
-from harness.commands.selection import parse_table_names
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.expanded_table import Expansion
-from harness.config.rehearsal import rehearsed
-from harness.config.rehearsal import stand_ins
+from harness.config.rehearsal import rehearsed, stand_ins
 from harness.core.errors import ConfigError
 from harness.execution.context import KILLED
 from harness.planning.gpus import ClusterGpus
 from harness.planning.machines import find_machine_name
-from harness.planning.plan import Plan
-from harness.planning.plan import PlannedRun
+from harness.planning.plan import Plan, PlannedRun
 from harness.planning.progress import run_title
-from harness.planning.site import Site
-from harness.planning.site import check_site_writable
-from harness.planning.site import check_tables_writable
-from harness.planning.site import read_site
+from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
 from harness.scheduling.demand import RehearsedRuns
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import FEATURES
-from harness.tracking.runs_folder import Runs
-import fcntl
-import shutil
+from harness.tracking.runs_folder import FEATURES, Runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -11,11 +11,12 @@ from harness.commands.output import print_line
 from harness.commands.planning import warn_of_changed_code
 from harness.commands.results import sync_and_read_results
 from harness.commands.selection import TableSelection
-from harness.config.declarations import output_root, table_ids
 from harness.config.expand import declared_cells
-from harness.config.members import Expansion
-from harness.config.sweeps import declaration, read_sweep, sweep_folder, sweep_names
+from harness.config.expanded_table import Expansion
+from harness.config.sweep_file import declaration, read_sweep, sweep_folder, sweep_names
+from harness.config.table_file import table_ids
 from harness.core.atomic_write import write_whole
+from harness.core.paths import output_root
 from harness.planning.plan import Plan
 from harness.planning.progress import read_snapshots as board_lines
 from harness.planning.site import Site, check_tables_writable

@@ -1,41 +1,28 @@
 """`harness report`: write tables and figures from finished runs."""
 
 from __future__ import annotations
+
 from argparse import ArgumentParser
-from collections.abc import Mapping
 from collections.abc import Sequence
-from dataclasses import asdict
-from dataclasses import dataclass
-from dataclasses import replace
-from harness.commands.arguments import add_profile
-from harness.commands.arguments import add_seeds
-from harness.commands.arguments import add_table_names
+from pathlib import Path
+
+from harness.commands.arguments import add_profile, add_seeds, add_table_names
 from harness.commands.datasets import inspect_datasets
 from harness.commands.planning import plan_runs
-from harness.commands.rendering import ReportDestination
-from harness.commands.rendering import read_layouts
-from harness.commands.rendering import render_report
-from harness.commands.rendering import render_report_from_home
-from harness.commands.rendering import report_folder
-from harness.commands.selection import expand_tables
-from harness.commands.selection import parse_table_names
-from harness.config.expanded_table import Expansion
-from harness.config.sweep_file import declaration
-from harness.config.sweep_file import read_sweep
-from harness.config.sweep_file import sweep_folder
-from harness.config.sweep_file import sweep_names
-from harness.config.table_file import table_ids
-from harness.core.limited_process import room_for
-from harness.core.limited_process import run_limited
-from harness.core.paths import output_root
-from harness.core.redaction import masked
-from harness.core.redaction import one_line
+from harness.commands.rendering import (
+    ReportDestination,
+    read_layouts,
+    render_report,
+    render_report_from_home,
+    report_folder,
+)
+from harness.commands.selection import expand_tables, parse_table_names
+from harness.core.limited_process import room_for, run_limited
+from harness.core.redaction import masked, one_line
 from harness.planning.site import read_site
-from harness.tracking.results import Live
-from harness.tracking.results import Results
+from harness.tracking.results import Live, Results
 from harness.tracking.results_file import ResultsFile
 from harness.tracking.sqlite_store import store_at
-from pathlib import Path
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -1,61 +1,49 @@
 """`harness search`: look for the best values of settings, then train and test the best combination with other seeds."""
 
 from __future__ import annotations
+
 from argparse import ArgumentParser
-from collections.abc import Mapping
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from harness.commands.arguments import add_profile
-from harness.commands.arguments import non_negative_hours
-from harness.commands.arguments import positive_int
-from harness.commands.output import pluralize
-from harness.commands.output import print_line
+from typing import Any
+
+from harness.commands.arguments import add_profile, non_negative_hours, positive_int
+from harness.commands.output import pluralize, print_line
 from harness.commands.planning import plan_runs
-from harness.commands.rendering import build_tables
-from harness.commands.rendering import read_layouts
+from harness.commands.rendering import build_tables, read_layouts
 from harness.commands.results import read_results_without_sync
-from harness.commands.selection import expand_tables
-from harness.commands.selection import parse_table_names
-from harness.commands.sweep import list_sweeps
-from harness.commands.sweep import plan_or_run
-from harness.commands.sweep import run_sweep
-from harness.commands.sweep_declaration import compose_sweep
-from harness.commands.sweep_declaration import save_sweep
-from harness.commands.sweep_options import SweepOptions
-from harness.commands.sweep_options import add_settings
-from harness.commands.sweep_options import add_training_options
-from harness.commands.sweep_options import parse_setting_values
+from harness.commands.selection import expand_tables, parse_table_names
+from harness.commands.sweep import list_sweeps, plan_or_run, run_sweep
+from harness.commands.sweep_declaration import compose_sweep, save_sweep
+from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options, parse_setting_values
 from harness.config.cells import UNTRAINED
-from harness.config.expand import expand
-from harness.config.expand import expanded
+from harness.config.expand import expand, expanded
 from harness.config.expanded_table import Expansion
 from harness.config.search_space import Search
-from harness.config.search_state import elapsed_hours
-from harness.config.search_state import stopped_early
-from harness.config.search_state import stopped_file
-from harness.config.sweep_file import SweepDocument
-from harness.config.sweep_file import SweepFile
-from harness.config.sweep_file import declaration
-from harness.config.sweep_file import method_files
-from harness.config.sweep_file import read_sweep
-from harness.config.sweep_file import sweep_names
-from harness.config.sweep_file import write_sweep
-from harness.config.sweep_table import as_table
-from harness.config.sweep_table import combinations
-from harness.config.sweep_table import varied
+from harness.config.search_state import elapsed_hours, stopped_early, stopped_file
+from harness.config.sweep_file import (
+    SweepDocument,
+    SweepFile,
+    declaration,
+    method_files,
+    read_sweep,
+    sweep_names,
+    write_sweep,
+)
+from harness.config.sweep_table import as_table, combinations, varied
 from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
-from harness.reporting.layouts.sweep_layout import SweepLayout
-from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN
-from harness.scheduling.search_algorithms import OPTUNA_PROPOSALS_PER_ROUND
-from harness.scheduling.search_algorithms import ScoredCombination
-from harness.scheduling.search_algorithms import next_combinations
-from harness.scheduling.search_algorithms import read_accuracies
+from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
+from harness.scheduling.search_algorithms import (
+    OPTUNA_PROPOSALS_PER_ROUND,
+    ScoredCombination,
+    next_combinations,
+    read_accuracies,
+)
 from harness.specs.base import subject_of
 from harness.specs.datasets import DATASETS
-from typing import Any
 
 
 def add_arguments(parser: ArgumentParser) -> None:

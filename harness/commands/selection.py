@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
-from harness.config.sweeps import declared_names, sweep_names
+from harness.config.expanded_table import Expansion
+from harness.config.sweep_file import sweep_names
+from harness.config.sweep_table import declared_names
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout

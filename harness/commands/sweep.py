@@ -1,47 +1,29 @@
 """`harness sweep`: compare values of one's own for the settings of a recipe, without writing any file."""
 
 from __future__ import annotations
+
 from argparse import ArgumentParser
 from collections.abc import Callable
-from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import replace
-from harness.commands.arguments import add_profile
-from harness.commands.arguments import comma_separated
-from harness.commands.arguments import positive_int
-from harness.commands.output import print_line
-from harness.commands.output import print_table
-from harness.commands.output import text_table
-from harness.commands.plan import PlanOptions
-from harness.commands.plan import plan
-from harness.commands.plan import print_cost_summary
+from pathlib import Path
+from typing import Any
+
+from harness.commands.arguments import add_profile, comma_separated, positive_int
+from harness.commands.output import print_line, print_table, text_table
+from harness.commands.plan import PlanOptions, plan, print_cost_summary
 from harness.commands.run import run
-from harness.commands.sweep_declaration import check_sweep
-from harness.commands.sweep_declaration import compose_sweep
-from harness.commands.sweep_declaration import save_sweep
-from harness.commands.sweep_options import SweepOptions
-from harness.commands.sweep_options import add_settings
-from harness.commands.sweep_options import add_training_options
+from harness.commands.sweep_declaration import check_sweep, compose_sweep, save_sweep
+from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cells
-from harness.config.experiment_files import names_of
-from harness.config.sweep_file import OPTIONS
-from harness.config.sweep_file import SweepDocument
-from harness.config.sweep_file import SweepFile
-from harness.config.sweep_file import declaration
-from harness.config.sweep_file import is_method
-from harness.config.sweep_file import method_files
-from harness.config.sweep_file import read_sweep
-from harness.config.sweep_file import sweep_names
-from harness.config.sweep_file import write_sweep
-from harness.config.sweep_table import as_table
+from harness.config.sweep_file import (
+    OPTIONS,
+    declaration,
+    read_sweep,
+    sweep_names,
+)
 from harness.config.sweep_table import varied
 from harness.core.atomic_write import write_for_user
 from harness.core.errors import ConfigError
 from harness.core.paths import shown
-from pathlib import Path
-from typing import Any
-import yaml
 
 
 def add_arguments(parser: ArgumentParser) -> None:

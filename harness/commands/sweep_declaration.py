@@ -9,18 +9,18 @@ from typing import Any
 
 import yaml
 
-from harness.config.declarations import names_of
 from harness.config.expand import expanded
-from harness.config.sweeps import (
+from harness.config.experiment_files import names_of
+from harness.config.sweep_file import (
     SweepDocument,
     SweepFile,
-    as_table,
     declaration,
     is_method,
     method_files,
     read_sweep,
     write_sweep,
 )
+from harness.config.sweep_table import as_table
 from harness.config.yaml_document import shown
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.sweep_layout import build_sweep_layout

@@ -18,10 +18,12 @@ from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
 from harness.specs.base import Declaration
+from harness.specs.imported import Imported
 from harness.specs.kinds import EVALUATION_CONFIGS
-from harness.specs.pretraining import Imported, Pretrain, RandomEncoder
+from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining_checks import check_pretrain
 from harness.specs.run_key import by_dotted_name, plain
-from harness.specs.validation import check_pretrain
+from harness.specs.untrained import RandomEncoder
 
 # the settings that can name a file in experiments/views
 _VIEWS = ("data.views", "data.view")

@@ -1,25 +1,13 @@
 """Derive a table's runs from a recipe, the changes for each cell of the table, and the scale of the experiments."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Collection
-from collections.abc import Iterator
-from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import field
-from dataclasses import fields
+
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from harness.config.cell_specs import _Source
-from harness.config.cell_specs import _evaluation_of
-from harness.config.cell_specs import _first
-from harness.config.cell_specs import _imported
-from harness.config.cells import UNTRAINED
-from harness.config.cells import _Declared
-from harness.config.cells import _cells
-from harness.config.cells import _untrained
-from harness.config.expanded_table import Expansion
-from harness.config.expanded_table import Member
+
+from harness.config.cell_specs import _evaluation_of, _first, _imported, _Source
+from harness.config.cells import UNTRAINED, _cells, _Declared, _untrained
+from harness.config.expanded_table import Expansion, Member
 from harness.config.profile import with_bases
 from harness.config.search_state import stopped_early
 from harness.config.sweep_file import SweepDocument
@@ -28,14 +16,8 @@ from harness.config.table_file import TableFile
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown
-from harness.specs.base import Run
-from harness.specs.base import Subject
-from harness.specs.pretraining_checks import check_pretrain
+from harness.specs.base import Run, Subject
 from harness.specs.run_key import run_key
-from typing import Any
-from typing import TypeVar
-import itertools
-import re
 
 NO_EVALUATION = "none"
 

@@ -1,21 +1,14 @@
 """Keep the values of a YAML file together with the changes of table cells and profiles, and their origins."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import fields
-from dataclasses import is_dataclass
-from functools import cache
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError
-from harness.core.from_dict import structure
-from harness.core.from_dict import unknown
+from harness.core.from_dict import StructureError, structure, unknown
 from harness.specs.own_method import SETTINGS
-from typing import Any
-from typing import TypeVar
-from typing import get_type_hints
 
 T = TypeVar("T")
 

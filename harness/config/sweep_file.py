@@ -14,7 +14,7 @@ from harness.config.search_space import Search
 from harness.config.site_settings import experiments_folder
 from harness.config.table_file import table_ids
 from harness.config.yaml_document import Document, read_as, read_yaml
-from harness.core.file_io import write_for_user
+from harness.core.atomic_write import write_for_user
 
 DECLARATION = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
 # the command-line option that corresponds to each key of a declaration

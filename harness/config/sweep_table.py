@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.method_file import method_settings
-from harness.specs.own_method import SETTINGS
 from harness.config.search_space import rounded
 from harness.config.sweep_file import SweepFile, declaration, is_method, read_sweep, sweep_names
 from harness.config.table_file import OF_EVALUATION, Cell, TableFile, read_table, table_ids
 from harness.config.yaml_document import Document
 from harness.core.paths import shown
+from harness.specs.own_method import SETTINGS
 
 _NUMBER = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(log|linear):{_NUMBER}:{_NUMBER}:(\d{{1,4}})")

@@ -1,22 +1,19 @@
 """Read a YAML file as plain data, together with the line number of each value."""
 
 from __future__ import annotations
-from dataclasses import dataclass
-from functools import cache
-from functools import lru_cache
-from harness.core.bounded_read import TooLargeError
-from harness.core.bounded_read import read_bounded
-from harness.core.errors import ConfigError
-from harness.core.errors import first_line
-from harness.core.from_dict import StructureError
-from harness.core.from_dict import structure
-from harness.core.paths import shown
-from pathlib import Path
-from typing import Any
-from typing import TypeVar
+
 import math
-import os
+from dataclasses import dataclass
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, TypeVar
+
 import yaml
+
+from harness.core.bounded_read import TooLargeError, read_bounded
+from harness.core.errors import ConfigError, first_line
+from harness.core.from_dict import StructureError, structure
+from harness.core.paths import shown
 
 # the largest allowed file size in bytes, almost thirty times the size of the project's longest YAML file
 LARGEST = 1_000_000

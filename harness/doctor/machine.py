@@ -1,37 +1,19 @@
 """List the checks of one machine: this one, or a node of a cluster, on which a small Ray task runs them."""
 
 from __future__ import annotations
-from dataclasses import dataclass
-from dataclasses import replace
+
+from dataclasses import dataclass, replace
 from functools import partial
-from harness.core.check_result import CheckResult
-from harness.core.paths import project_root
-from harness.doctor.gpus import check_gpus
-from harness.doctor.gpus import probe_gpus
-from harness.doctor.memory import check_memory
-from harness.doctor.memory import check_shared_memory
-from harness.doctor.open_files import check_open_files
-from harness.doctor.packages import SETUP_REMEDY
-from harness.doctor.packages import check_node_versions
-from harness.doctor.runner import Check
-from harness.doctor.runner import run_checks
-from harness.doctor.storage import FolderProbe
-from harness.doctor.storage import STORAGE_REMEDY
-from harness.doctor.storage import check_local_folder
-from harness.doctor.storage import check_probed_folder
-from harness.doctor.throughput import RequiredThroughput
-from harness.doctor.throughput import THROUGHPUT_CHECK
-from harness.doctor.throughput import check_throughput
-from packaging.requirements import Requirement
-from packaging.specifiers import SpecifierSet
 from pathlib import Path
-import importlib.metadata
-import importlib.util
-import os
-import platform
-import re
-import resource
-import subprocess
+
+from harness.core.check_result import CheckResult
+from harness.doctor.gpus import check_gpus, probe_gpus
+from harness.doctor.memory import check_memory, check_shared_memory
+from harness.doctor.open_files import check_open_files
+from harness.doctor.packages import SETUP_REMEDY, check_node_versions
+from harness.doctor.runner import Check, run_checks
+from harness.doctor.storage import STORAGE_REMEDY, FolderProbe, check_local_folder, check_probed_folder
+from harness.doctor.throughput import THROUGHPUT_CHECK, RequiredThroughput, check_throughput
 
 
 @dataclass(frozen=True, kw_only=True)

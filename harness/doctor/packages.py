@@ -10,8 +10,8 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
-from harness.config.declarations import project_root
 from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.paths import project_root
 
 DISTRIBUTION = "byol-table-harness"
 SETUP_REMEDY = "`make setup` installs the locked versions"

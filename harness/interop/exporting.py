@@ -1,37 +1,29 @@
 """Export the encoder of a run to files that other projects can load."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterable
-from collections.abc import Mapping
+
+import json
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from harness.config.experiment_files import folder_of_kind
+from pathlib import Path
+from typing import Any
+
+import torch
+from safetensors.torch import save
+from torch import Tensor
+
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import CENTRE_CROP_FRACTION
-from harness.interop.conventions import EncoderConventions
-from harness.interop.conventions import TORCH_CONVENTIONS
+from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
-from harness.specs.base import Spec
-from harness.specs.base import Subject
-from harness.specs.base import subject_of
-from harness.specs.datasets import IMAGENET_MEAN
-from harness.specs.datasets import IMAGENET_STD
+from harness.specs.base import Spec, Subject, subject_of
+from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import Imported
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
 from harness.tracking.runs_folder import Runs
 from harness.tracking.spec_file import read_spec
-from pathlib import Path
-from safetensors.torch import save
-from torch import Tensor
-from typing import Any
-import hashlib
-import json
-import re
-import time
-import torch
-import yaml
 
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}

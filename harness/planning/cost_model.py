@@ -1,23 +1,16 @@
 """Predict the operations, disk space and device time of a run."""
 
 from __future__ import annotations
-from collections import defaultdict
+
 from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache
-from harness.config.yaml_document import read_as
-from harness.config.yaml_document import read_yaml
+
+from harness.config.yaml_document import read_as, read_yaml
 from harness.core.paths import project_root
 from harness.planning.machines import Machine
-from harness.specs.base import Run
-from harness.specs.base import Spec
-from harness.specs.costs import Costs
-from harness.specs.costs import EncoderCost
-from harness.specs.costs import Form
-from harness.specs.costs import UncountedError
-import json
+from harness.specs.base import Run, Spec
+from harness.specs.costs import Costs, EncoderCost, Form, UncountedError
 
 
 @dataclass(frozen=True)

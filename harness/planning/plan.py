@@ -1,33 +1,23 @@
 """Plan the runs of a set of tables: list every run once, with its state and cost."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Collection
-from collections.abc import Iterable
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import replace
+
+import math
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from functools import cached_property
+from pathlib import Path
+from typing import Literal
+
 from harness.config.expanded_table import Expansion
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.cost_model import RunCost
-from harness.planning.cost_model import estimate_cost
-from harness.planning.cost_model import read_network_costs
-from harness.specs.base import Run
-from harness.specs.base import Spec
-from harness.specs.base import Subject
-from harness.specs.base import subject_of
+from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
+from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import seems_free
 from harness.tracking.code_digest import by_other_code
 from harness.tracking.mlflow_tags import NAME
-from harness.tracking.record import FINISHED
-from harness.tracking.record import Record
-from harness.tracking.record import RecordError
+from harness.tracking.record import FINISHED, Record, RecordError
 from harness.tracking.runs_folder import Runs
-from pathlib import Path
-from typing import Literal
-import math
 
 RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 

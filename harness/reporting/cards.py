@@ -1,19 +1,19 @@
 """Write the README.md of published encoders and results; the Hugging Face Hub reads the metadata at its beginning."""
 
 from __future__ import annotations
-from collections.abc import Iterable
-from collections.abc import Mapping
-from collections.abc import Sequence
-from harness.config.expanded_table import Expansion
-from harness.config.expanded_table import Member
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import yaml
+
+from harness.config.expanded_table import Expansion, Member
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.page import template_environment
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
-from typing import Any
-import yaml
 
 # the Hub's names of tasks, by the labels of the dataset
 HUB_TASKS = {

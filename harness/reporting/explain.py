@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any
 
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.core.redaction import masked
 from harness.reporting.tables.collect import collect_results
 from harness.specs.base import Spec

@@ -4,41 +4,34 @@ The page is written to tables/built/<profile>/index.html. The page loads nothing
 """
 
 from __future__ import annotations
+
+import base64
+import hashlib
+import math
 from collections import Counter
-from collections.abc import Iterator
-from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import field
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
+from typing import Any, get_args
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
+from markupsafe import Markup
+
 from harness.config.expanded_table import Expansion
 from harness.core.atomic_write import write_whole
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.figures.learning_curves import CurveReader
-from harness.reporting.figures.learning_curves import SeedCurve
+from harness.reporting.figures.learning_curves import CurveReader, SeedCurve
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.aggregate import NumberStatus
 from harness.reporting.tables.equivalence import VerdictName
 from harness.reporting.tables.footer import footer_lines
-from harness.reporting.tables.html import html_body_rows
-from harness.reporting.tables.html import html_header_rows
-from harness.reporting.tables.number_text import format_our_number
-from harness.reporting.tables.number_text import format_paper_number
+from harness.reporting.tables.html import html_body_rows, html_header_rows
+from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
 from harness.tracking.record import FINISHED
 from harness.tracking.results import Results
-from jinja2 import Environment
-from jinja2 import FileSystemLoader
-from jinja2 import StrictUndefined
-from jinja2 import select_autoescape
-from markupsafe import Markup
-from pathlib import Path
-from typing import Any
-from typing import get_args
-import base64
-import hashlib
-import math
 
 TEMPLATE_FOLDER = Path(__file__).parent / "templates"
 CHART_TITLES = {

@@ -1,22 +1,19 @@
 """Collect the runs behind all numbers of the HTML page, as data for its script."""
 
 from __future__ import annotations
-from collections.abc import Iterator
-from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import asdict
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+from urllib.parse import quote, urlsplit
+
 from harness.config.expanded_table import Expansion
 from harness.reporting.tables.table import Table
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
-from harness.tracking.results import Results
-from harness.tracking.results import link
+from harness.tracking.results import Results, link
 from harness.tracking.store import Stored
-from typing import Any
-from urllib.parse import quote
-from urllib.parse import urlsplit
-import json
-import re
 
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run

@@ -6,34 +6,26 @@ in which they arrive. Its decisions therefore depend neither on the speed of the
 """
 
 from __future__ import annotations
+
+import math
+import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
-from dataclasses import field
+from dataclasses import dataclass, field
+from typing import Any
+
+from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
+
 from harness.config.expand import expand
 from harness.config.search_space import Search
-from harness.config.search_state import elapsed_file
-from harness.config.search_state import elapsed_hours
-from harness.config.search_state import stopped_early
-from harness.config.search_state import stopped_file
-from harness.config.sweep_file import declaration
-from harness.config.sweep_file import read_sweep
-from harness.config.sweep_file import sweep_names
+from harness.config.search_state import elapsed_file, elapsed_hours, stopped_early, stopped_file
+from harness.config.sweep_file import declaration, read_sweep, sweep_names
 from harness.core.atomic_write import write_json
-from harness.planning.plan import Plan
-from harness.planning.plan import PlannedRun
+from harness.planning.plan import Plan, PlannedRun
 from harness.planning.progress import run_title
 from harness.scheduling.search_algorithms import read_accuracies
 from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import Runs
-from harness.tracking.runs_folder import STOPPED_EARLY
-from ray.tune.schedulers import AsyncHyperBandScheduler
-from ray.tune.schedulers import FIFOScheduler
-from ray.tune.schedulers import MedianStoppingRule
-from ray.tune.schedulers import TrialScheduler
-from typing import Any
-import math
-import time
+from harness.tracking.runs_folder import STOPPED_EARLY, Runs
 
 # For each scheduler, the parts of a training after which it is compared; trainings measure their accuracy after every
 # tenth. In the first tenth, during the warm-up, the best learning rates are not the best yet.

@@ -1,29 +1,16 @@
 """Read the results of runs for reports, from MLflow and the folders of the runs."""
 
 from __future__ import annotations
-from collections.abc import Iterable
-from collections.abc import Iterator
-from collections.abc import Mapping
-from contextlib import nullcontext
+
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import asdict
-from harness.core.paths import shown
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.metric_log import Point
-from harness.tracking.record import Record
-from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import Store
-from harness.tracking.store import Stored
 from pathlib import Path
-from typing import Any
-from typing import BinaryIO
 from typing import Protocol
-import gzip
-import hashlib
-import json
-import math
-import zlib
+
+from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import Runs
+from harness.tracking.store import Store, Stored
 
 
 class Results(Protocol):

@@ -1,13 +1,16 @@
 """Kill a search twice, and check that it goes on where it was."""
 
 from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
 from harness.config.cells import UNTRAINED
 from harness.config.expand import expand
 from harness.tracking.runs_folder import Runs
-from pathlib import Path
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
-import pytest
 
 SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "6", "--seeds", "1")
 

@@ -1,18 +1,20 @@
 """Test `harness search`: what it declares, which combination it chooses, and how it continues."""
 
 from __future__ import annotations
+
+import json
 from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
 from harness.cli import main
 from harness.config.cells import UNTRAINED
 from harness.config.expand import expand
 from harness.config.search_state import stopped_file
-from harness.config.sweep_file import declaration
-from harness.config.sweep_file import read_sweep
+from harness.config.sweep_file import declaration, read_sweep
 from harness.core.atomic_write import write_json
 from harness.tracking.record import Record
-from pathlib import Path
-import json
-import pytest
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
 OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1-log:0.001:0.1"]

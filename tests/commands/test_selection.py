@@ -1,17 +1,14 @@
 """Test how the names on the command line select tables, figures and cells."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from harness.commands.selection import TableSelection
-from harness.commands.selection import expand_tables
-from harness.commands.selection import filter_cells
-from harness.commands.selection import parse_table_names
+
+import pytest
+
+from harness.commands.selection import TableSelection, expand_tables, filter_cells, parse_table_names
 from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.figure_yaml import figure_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
-import pytest
-import re
 
 
 @pytest.mark.parametrize(

@@ -1,26 +1,26 @@
 """Test that the tables agree with each other and with the paper: shared runs, printed settings and numbers."""
 
 from __future__ import annotations
+
+import json
 from collections.abc import Callable
 from dataclasses import asdict
 from functools import cache
+from itertools import pairwise
+
+import pytest
+
 from harness.config.cells import UNTRAINED
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+from harness.config.expand import declared_cells, expand
 from harness.config.expanded_table import Expansion
 from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
-from harness.reporting.layouts.table_layout import LabelValue
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from itertools import pairwise
 from tests.support import GOLDEN_FOLDER
-import json
-import pytest
 
 # For each table of the papers: the number of rows, the number of values, their sum, and the sum of the values after ±.
 # The 13th row of Table 19 is left out, because it repeats the settings of the fourth row, with the result 70.1. In the

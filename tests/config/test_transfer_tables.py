@@ -1,18 +1,18 @@
 """Test Tables 3 and 13: the dataset and the protocol of each cell, and the runs that the tables share."""
 
 from __future__ import annotations
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+
+import pytest
+
+from harness.config.expand import declared_cells, expand
 from harness.config.experiment_files import profile_names
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import Choice
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import Logistic
 from harness.specs.pretraining import Pretrain
 from harness.specs.untrained import RandomEncoder
-import pytest
 
 
 def _layout(table: str) -> TableLayout:

@@ -1,23 +1,24 @@
 """Test how `harness doctor` checks Ray: whether runs fit on its nodes, and what happens if Ray does not answer."""
 
 from __future__ import annotations
+
+import pickle
+import socket
+import sys
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
 from harness.config.expanded_table import Expansion
 from harness.core.check_result import CheckResult
 from harness.doctor import cluster
-from harness.doctor.cluster import check_local_ray
-from harness.doctor.cluster import check_ray_cluster
-from harness.doctor.cluster import check_runs_fit
+from harness.doctor.cluster import check_local_ray, check_ray_cluster, check_runs_fit
 from harness.doctor.machine import NodeCheckSettings
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from pathlib import Path
-import pickle
-import pytest
-import socket
-import sys
 
 QUESTION = NodeCheckSettings(machine="cpu", scratch=None)
 IMPATIENT = "from harness.doctor import node_probe as probe; probe.CONNECT_TIMEOUT_S = 2; probe.main()"

@@ -1,17 +1,20 @@
 """Test how `harness doctor` checks free disk space, with plans that exceed the space of this file system."""
 
 from __future__ import annotations
+
+import os
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
 from harness.config.expanded_table import Expansion
 from harness.doctor import free_space as subject
 from harness.doctor.free_space import check_free_space
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from pathlib import Path
-from types import SimpleNamespace
-import os
-import pytest
 
 
 @pytest.fixture

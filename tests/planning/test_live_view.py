@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.execution.run_observer import RunObserver
 from harness.planning import live_view, progress
 from harness.planning.live_view import LiveView, render_progress

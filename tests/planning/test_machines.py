@@ -1,14 +1,17 @@
 """Check experiments/machines.yaml: its assumptions, and the errors for invalid entries."""
 
 from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
 from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.planning.machines import find_machine
-from pathlib import Path
-import pytest
-import shutil
 
 GPUS = ("v100", "a10", "a100", "l4", "l40s", "h100", "h200")
 

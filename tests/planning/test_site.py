@@ -1,25 +1,26 @@
 """Check which setting counts (environment variable, site file or default), and what a site file must not contain."""
 
 from __future__ import annotations
+
+import os
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from harness.cli import main
-from harness.config.site_settings import VARIABLES
-from harness.config.site_settings import settings
-from harness.core.errors import ConfigError
-from harness.core.paths import project_root
-from harness.planning.site import check_tables_writable
-from harness.planning.site import read_site
-from hypothesis import given
-from hypothesis import settings as examples
-from hypothesis import strategies as st
 from pathlib import Path
 from typing import Any
 from unittest import mock
-import os
+
 import pytest
-import subprocess
 import yaml
+from hypothesis import given
+from hypothesis import settings as examples
+from hypothesis import strategies as st
+
+from harness.cli import main
+from harness.config.site_settings import VARIABLES, settings
+from harness.core.errors import ConfigError
+from harness.core.paths import project_root
+from harness.planning.site import check_tables_writable, read_site
 
 HOME = Path("/somewhere")
 VALUES: dict[str, st.SearchStrategy[Any]] = {

@@ -1,12 +1,16 @@
 """Fixtures that build tables for the reporting tests, from fixed or generated results."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Mapping
+
+import hashlib
+import math
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import cache
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+
+import pytest
+
+from harness.config.expand import declared_cells, expand
 from harness.config.expanded_table import Expansion
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
@@ -17,9 +21,6 @@ from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.store import Stored
-import hashlib
-import math
-import pytest
 
 TOP1 = "linear_imagenet.top1"
 

@@ -5,15 +5,22 @@ contain runs in every state, numbers that are not finite, missing seeds, and unr
 """
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterator
-from collections.abc import Mapping
-from dataclasses import dataclass
-from dataclasses import field
-from dataclasses import replace
+
+import itertools
+import math
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import cache
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis import strategies as st
+
+from harness.config.expand import declared_cells, expand
 from harness.config.expanded_table import Expansion
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
@@ -25,25 +32,10 @@ from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.results import Live
-from harness.tracking.results import Results
-from harness.tracking.results_file import ResultsFile
-from harness.tracking.results_file import write_results_file
+from harness.tracking.results import Live, Results
+from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import Store
-from harness.tracking.store import Stored
-from hypothesis import HealthCheck
-from hypothesis import Phase
-from hypothesis import given
-from hypothesis import settings
-from hypothesis import strategies as st
-from pathlib import Path
-from typing import Any
-import itertools
-import math
-import pytest
-import sys
-import tempfile
+from harness.tracking.store import Store, Stored
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")

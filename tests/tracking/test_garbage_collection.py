@@ -1,8 +1,15 @@
 """Check which files `harness gc` may delete."""
 
 from __future__ import annotations
+
+import subprocess
+import sys
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
 from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
 from harness.core.processes import process_space
@@ -12,22 +19,11 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt
-from harness.tracking.garbage_collection import delete_features
-from harness.tracking.garbage_collection import rubbish
-from harness.tracking.garbage_collection import unnamed
-from harness.tracking.lease import Heartbeat
-from harness.tracking.lease import write_lease
+from harness.tracking.garbage_collection import delete_features, rubbish, unnamed
+from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.record import Record
 from harness.tracking.retire import retire
-from harness.tracking.runs_folder import FEATURES
-from harness.tracking.runs_folder import NETWORK
-from harness.tracking.runs_folder import Runs
-from pathlib import Path
-from unittest.mock import Mock
-import errno
-import pytest
-import subprocess
-import sys
+from harness.tracking.runs_folder import FEATURES, NETWORK, Runs
 
 Tiny = tuple[Pretrain, Linear]
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expand import expand
-from harness.config.members import Expansion
+from harness.config.expanded_table import Expansion
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute

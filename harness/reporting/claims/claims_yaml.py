@@ -6,9 +6,10 @@ import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from harness.config.declarations import project_root, read_as
+from harness.config.table_file import read_as
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.from_dict import unknown
+from harness.core.paths import project_root
 from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim
 from harness.reporting.claims.comparisons import COMPARISON_FIELDS, IsFalling, comparison_terms
 from harness.specs.metrics import METRICS

@@ -1,12 +1,9 @@
 """Define the layout of a figure, as given in tables/figure<ID>.yaml: which cells and learning curves it shows."""
 
 from __future__ import annotations
+
 from collections.abc import Iterator
-from dataclasses import dataclass
-from dataclasses import field
-from harness.config.table_file import paper_order
-from harness.config.yaml_document import read_as
-from harness.core.paths import project_root
+from dataclasses import dataclass, field
 from typing import Literal
 
 

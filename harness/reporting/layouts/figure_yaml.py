@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from harness.config.declarations import paper_order, project_root, read_as
+from harness.config.table_file import paper_order, read_as
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.from_dict import unknown
+from harness.core.paths import project_root
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout
 from harness.specs.metrics import METRICS
 

@@ -1,23 +1,12 @@
 """Define the layout of a table, as given in tables/table<ID>.yaml: caption, rows, columns and the paper's numbers."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Collection
-from collections.abc import Iterator
-from collections.abc import Mapping
-from dataclasses import dataclass
-from dataclasses import field
-from dataclasses import fields
-from dataclasses import is_dataclass
-from dataclasses import replace
-from harness.config.table_file import paper_order
-from harness.config.yaml_document import read_as
-from harness.core.paths import project_root
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from typing import ClassVar, Self
+
 from harness.specs.metrics import METRICS
-from typing import Any
-from typing import ClassVar
-from typing import Self
-from typing import get_type_hints
 
 LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]

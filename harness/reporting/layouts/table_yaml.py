@@ -6,9 +6,10 @@ from collections.abc import Collection, Iterator
 from dataclasses import fields, is_dataclass, replace
 from typing import Any, get_type_hints
 
-from harness.config.declarations import paper_order, project_root, read_as
+from harness.config.table_file import paper_order, read_as
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.from_dict import unknown
+from harness.core.paths import project_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.reporting.layouts.table_layout import NO_GROUP, Row, TableLayout, cells_by_group
 from harness.specs.metrics import METRICS

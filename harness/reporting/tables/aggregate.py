@@ -1,26 +1,16 @@
 """Combine the seeds of a cell into one number of a table, with its range and status."""
 
 from __future__ import annotations
-from collections.abc import Iterable
+
+import math
 from collections.abc import Mapping
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import field
-from dataclasses import replace
-from functools import partial
-from functools import reduce
-from harness.config.cells import UNTRAINED
-from harness.config.expanded_table import Expansion
-from harness.config.expanded_table import Member
-from harness.config.expanded_table import Replaced
+from dataclasses import dataclass, field
+from statistics import mean
+from typing import Literal
+
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.collect import SeedResult
 from harness.reporting.tables.equivalence import Verdict
-from statistics import mean
-from typing import Any
-from typing import Literal
-from typing import TYPE_CHECKING
-import math
 
 NumberStatus = Literal["complete", "partial", "pending", "failed", "diverged", "quoted"]
 

@@ -8,7 +8,7 @@ from functools import partial, reduce
 from typing import Any
 
 from harness.config.expand import UNTRAINED
-from harness.config.members import Expansion, Member
+from harness.config.expanded_table import Expansion, Member
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, protocol_numbers
 from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cells_by_group

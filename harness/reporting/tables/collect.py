@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from harness.config.members import Expansion, Member
+from harness.config.expanded_table import Expansion, Member
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results

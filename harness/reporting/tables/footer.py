@@ -1,30 +1,27 @@
 """Write the notes below a table: how to read its numbers and marks, and which results are missing."""
 
 from __future__ import annotations
-from collections import Counter
-from collections import defaultdict
-from collections.abc import Collection
-from collections.abc import Iterator
-from collections.abc import Mapping
-from collections.abc import Sequence
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, get_args
+
 from harness.config.cells import UNTRAINED
-from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE
-from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
+from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.equivalence import VerdictName
-from harness.reporting.tables.number_text import COLLAPSED_MARK
-from harness.reporting.tables.number_text import DIVERGED_MARK
-from harness.reporting.tables.number_text import MAX_HIDDEN_HALF_RANGE
-from harness.reporting.tables.number_text import NOT_FINITE_MARK
-from harness.reporting.tables.number_text import UNRECORDED_MARK
-from harness.reporting.tables.number_text import format_our_number
-from harness.reporting.tables.row_labels import REPLACED_MARK
-from harness.reporting.tables.row_labels import replacements_without_column
+from harness.reporting.tables.number_text import (
+    COLLAPSED_MARK,
+    DIVERGED_MARK,
+    MAX_HIDDEN_HALF_RANGE,
+    NOT_FINITE_MARK,
+    UNRECORDED_MARK,
+    format_our_number,
+)
+from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
-from typing import TYPE_CHECKING
-from typing import get_args
 
 if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
     from harness.reporting.tables.agreement import RankCorrelation

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
-from harness.config.members import Replaced
+from harness.config.expanded_table import Replaced
 from harness.reporting.layouts.table_layout import NumberColumn, Row, TableLayout, cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.declarations import table_ids
 from harness.config.expand import declared_cells
+from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.evidence import collect_evidence

@@ -1,34 +1,33 @@
 """Check how claims are judged, on the papers' numbers and on ours."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Mapping
+
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from fnmatch import fnmatchcase
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
 from harness.config.expand import declared_cells
 from harness.config.table_file import table_ids
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.comparisons import Comparison
-from harness.reporting.claims.comparisons import IsAbove
-from harness.reporting.claims.comparisons import IsBelow
-from harness.reporting.claims.comparisons import IsCollapsed
-from harness.reporting.claims.comparisons import IsFalling
-from harness.reporting.claims.comparisons import IsNotCollapsed
-from harness.reporting.claims.comparisons import IsWithin
-from harness.reporting.claims.comparisons import TermReader
-from harness.reporting.claims.evidence import Evidence
-from harness.reporting.claims.evidence import collect_evidence
+from harness.reporting.claims.comparisons import (
+    Comparison,
+    IsAbove,
+    IsBelow,
+    IsCollapsed,
+    IsFalling,
+    IsNotCollapsed,
+    IsWithin,
+    TermReader,
+)
+from harness.reporting.claims.evidence import Evidence, collect_evidence
 from harness.reporting.claims.judge import judge_claim
 from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.table import Table
-from hypothesis import given
-from hypothesis import strategies as st
-from pathlib import Path
-import pytest
-import shutil
 
 TOP1 = "linear_imagenet.top1"
 CLAIMS = {claim.id: claim for claim in read_claims()}

@@ -1,25 +1,23 @@
 """Check the numbers that a figure shows, from its YAML file to the drawn points and curves."""
 
 from __future__ import annotations
+
+import csv
+import io
+import re
 from dataclasses import replace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
 from harness.config.table_file import read_table
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.csv import render_figure_csv
-from harness.reporting.figures.figure_data import FigureData
-from harness.reporting.figures.figure_data import Trace
-from harness.reporting.layouts.figure_yaml import figure_ids
-from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.figures.figure_data import FigureData, Trace
+from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from harness.reporting.tables.table import Side
-from hypothesis import given
-from hypothesis import settings
-from hypothesis import strategies as st
-from tests.support.generated_results import curve_rule
-from tests.support.generated_results import figure_inputs
-from tests.support.generated_results import rule
-import csv
-import io
-import pytest
-import re
+from tests.support.generated_results import curve_rule, figure_inputs, rule
 
 TOP1 = "linear_imagenet.top1"
 

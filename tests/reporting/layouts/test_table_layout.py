@@ -1,12 +1,12 @@
 """Check the names that a layout gives to its cells."""
 
 from __future__ import annotations
+
+import pytest
+
 from harness.config.expand import declared_cells
 from harness.config.table_file import table_ids
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.layouts.table_yaml import table_layout_ids
-from pathlib import Path
-import pytest
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 
 
 @pytest.mark.parametrize("table", table_layout_ids())

@@ -1,6 +1,11 @@
 """Check how results are collected if several fine-tunings are compared and only the best one is tested."""
 
 from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
 from harness.config.expand import expand
 from harness.config.expanded_table import Member
 from harness.reporting.provenance import collect_provenance
@@ -8,8 +13,6 @@ from harness.reporting.tables.collect import collect_results
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import Live
 from harness.tracking.store import Stored
-from pathlib import Path
-import pytest
 
 EIGHT = expand("8", "laptop", cell="byol")
 

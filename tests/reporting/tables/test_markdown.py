@@ -1,22 +1,23 @@
 """Check the Markdown files of tables."""
 
 from __future__ import annotations
+
+import os
+import re
 from collections.abc import Callable
 from dataclasses import replace
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+
+import pytest
+
+from harness.config.expand import declared_cells, expand
 from harness.config.table_file import table_ids
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
 from harness.tracking.memory_store import MemoryStore
 from tests.support import GOLDEN_FOLDER
-import os
-import pytest
-import re
 
 Build = Callable[..., Table]
 GOLDEN = GOLDEN_FOLDER / "reporting"
