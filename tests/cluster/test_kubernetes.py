@@ -156,7 +156,7 @@ def test_only_mlflow_can_reach_postgresql() -> None:
         assert len(matching) == 1, f"{name} needs one network policy, but has {matching}"
 
 
-@pytest.mark.calibrate
+@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_the_volumes_are_large_enough_for_all_tables(capsys: pytest.CaptureFixture[str]) -> None:
     """Check the volumes against the plan of all tables at the paper's scale, on the GPUs that the manifests request."""

@@ -104,7 +104,7 @@ def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.ray
-@pytest.mark.soak
+@pytest.mark.slow
 def test_ray_ends_a_frozen_process_on_its_node() -> None:
     """Check that the node that a lease names ends a process that was stopped and is never continued."""
     with connect_to_ray(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:

@@ -53,8 +53,14 @@ def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
         assert notes == ["no kNN accuracy is reported, because digits lacks class labels or held-out images"]
 
 
-@pytest.mark.calibrate
-@pytest.mark.parametrize("profile", [name for name in profile_names() if read_profile(name)[0].machine != "cpu"])
+@pytest.mark.parametrize(
+    "profile",
+    [
+        pytest.param(name, marks=pytest.mark.slow if name == "imagenet" else pytest.mark.calibrate)
+        for name in profile_names()
+        if read_profile(name)[0].machine != "cpu"
+    ],
+)
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     """Check by the planner's costs that all measurements need less than 1 % of any pretraining on GPUs."""
     specs, known = (

@@ -81,7 +81,7 @@ def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
         generate_missing_datasets({"flowers"}, here.data, lambda _: None)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_an_endless_list_is_refused(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the child process that reads lists accepts a valid list, and refuses a file without an end."""
     assert main(["prepare", "digits"]) == 0

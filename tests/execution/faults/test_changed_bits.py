@@ -56,7 +56,7 @@ def test_a_changed_encoder_fails_its_evaluation(runs: Runs, place: RunContext, t
     assert f"harness retire {tiny[1].subject}" in str(record.error)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 @pytest.mark.usefixtures("encoder")
 def test_each_run_of_a_process_checks_the_images(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
     """Check that damage is noticed although an earlier run of the same process has found the image intact."""
