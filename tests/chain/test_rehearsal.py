@@ -63,6 +63,7 @@ def test_a_table_without_faults(tmp_path: Path) -> None:
     assert "TFLOP/s, measured on" in checkout.harness("plan", "table5b").stdout
 
 
+@pytest.mark.soak
 def test_a_batch_that_does_not_fit_is_refused(tmp_path: Path) -> None:
     """Check that a batch that exceeds the GPU memory is refused before any run starts; Ray simulates a small GPU."""
     checkout = Checkout(tmp_path)

@@ -138,7 +138,7 @@ def centres(nyu: Dataset, spec: Depth, split: str) -> list[np.ndarray]:
     return [one.depth.numpy() for one in found]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_it_learns(nyu: Dataset, spec: Depth, tmp_path: Path) -> None:
     """Check that 100 updates give much smaller errors than predicting the mean depth everywhere.
 

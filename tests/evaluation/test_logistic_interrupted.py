@@ -54,7 +54,14 @@ def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Scores:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("place", ["features", "third fit", "record", "recorded", "test features", "test"])
+@pytest.mark.parametrize(
+    "place",
+    [
+        "third fit",
+        "recorded",
+        *(pytest.param(place, marks=pytest.mark.soak) for place in ("features", "record", "test features", "test")),
+    ],
+)
 def test_a_killed_evaluation_gives_the_same_results(
     place: str, whole: Scores, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

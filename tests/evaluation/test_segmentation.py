@@ -133,7 +133,7 @@ def test_the_held_out_score(task: SegmentationTraining, voc2012: Dataset, tmp_pa
     assert set(task.scores("test")) == {"miou"}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_it_learns(voc2012: Dataset) -> None:
     """Check that a trained network scores at least 15 points more than predicting background everywhere."""
     learning = begun(voc2012, scales=(0.8, 1.25), steps=60, batch=8, crop=41, learning_rate=0.05, drops=(0.7, 0.9))

@@ -37,7 +37,7 @@ def assert_same_features(ours: nn.Module, theirs: nn.Module) -> None:
         "resnet18",
         "resnet34",
         "resnet50",
-        *(pytest.param(deep, marks=pytest.mark.slow) for deep in ("resnet101", "resnet152")),
+        *(pytest.param(deep, marks=pytest.mark.soak) for deep in ("resnet101", "resnet152")),
     ],
 )
 def test_outputs_equal_torchvisions(encoder: str) -> None:

@@ -106,7 +106,7 @@ def test_memory_of_an_update_with_recomputed_activations(encoder: str, size: int
     assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
 
 
-@pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=LARGE)])
 def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
     """Check the predicted memory of an evaluation (weights and largest activations) against torch's count."""
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import

@@ -73,6 +73,7 @@ def test_the_database_is_killed_while_processes_write(postgres: Postgres, tmp_pa
     assert all(one.refused for one in told), "each writer must have lost its connection"
 
 
+@pytest.mark.soak  # the test above kills the database alone, and test_server.py the server
 @pytest.mark.timeout(600)
 def test_database_and_server_are_killed_while_processes_write(empty: Postgres, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""

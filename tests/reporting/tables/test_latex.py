@@ -132,7 +132,9 @@ def test_only_wide_tables_are_rotated(example: Build) -> None:
 
 @pytest.mark.browser
 @pytest.mark.skipif(shutil.which("pdflatex") is None, reason="pdflatex is not installed")
-@pytest.mark.parametrize("state", ["none", "partial", "complete"])
+@pytest.mark.parametrize(
+    "state", ["partial", *(pytest.param(state, marks=pytest.mark.soak) for state in ("none", "complete"))]
+)
 def test_all_tables_compile(example: Build, tmp_path: Path, state: str) -> None:
     """Check that all tables compile in one document without overfull boxes."""
     tables = "\\clearpage\n".join(render_latex(example(table, state)) for table in table_layout_ids())
