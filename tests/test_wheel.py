@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import ast
 import csv
 import os
 import re
 import shutil
 import subprocess
 import sys
+import tomllib
+from importlib.metadata import packages_distributions, requires
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 import harness
 from harness.tracking.git_commit import current_commit
@@ -62,6 +67,41 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout
     monkeypatch.setattr(harness, "__file__", str(package / "__init__.py"))
     assert current_commit() == head.strip()
+
+
+def installed_with(extras: set[str]) -> set[str]:
+    """Return the names of all packages that pip installs for the project with these extras."""
+    project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
+    waiting, visited = [(project["name"], extra) for extra in ("", *extras)], set[tuple[str, str]]()
+    while waiting:
+        name, extra = waiting.pop()
+        visited.add((name, extra))
+        if name == project["name"]:
+            lines = project["optional-dependencies"][extra] if extra else project["dependencies"]
+        else:
+            lines = requires(name) or []
+        for requirement in map(Requirement, lines):
+            if requirement.marker is None or requirement.marker.evaluate({"extra": extra}):
+                waiting += {(canonicalize_name(requirement.name), more) for more in ("", *requirement.extras)} - visited
+    return {name for name, _ in visited}
+
+
+def test_the_extra_all_installs_what_the_package_imports() -> None:
+    """Check every import, also those inside functions; the environment of the tests has many more packages."""
+    modules = set[str]()
+    for path in (CHECKOUT / "harness").rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Import):
+                modules |= {alias.name.partition(".")[0] for alias in node.names}
+            elif isinstance(node, ast.ImportFrom) and node.module:
+                modules.add(node.module.partition(".")[0])
+    available, providers = installed_with({"all"}), packages_distributions()
+    missing = {
+        module
+        for module in modules - sys.stdlib_module_names - {"harness"}
+        if available.isdisjoint(map(canonicalize_name, providers.get(module, ())))
+    }
+    assert missing == {"ffcv", "optuna"}, "only these have extras of their own"
 
 
 @pytest.mark.slow

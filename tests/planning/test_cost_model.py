@@ -1,46 +1,38 @@
 """Check the predicted costs of runs against operations counted on the networks themselves."""
 
 from __future__ import annotations
+
 from dataclasses import replace
+
+import pytest
+import torch
+from torch import nn
+from torch.utils.flop_counter import FlopCounterMode
+
 from harness.config.expand import expand
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth import filters
 from harness.models.byol_networks import Classifier
-from harness.models.faster_rcnn import FasterRCNN
-from harness.models.faster_rcnn import POOLED
-from harness.models.pass_cost import kept_bytes
-from harness.models.pass_cost import multiply_adds
-from harness.models.pass_cost import recomputed_bytes
-from harness.models.pixel_networks import DepthNetwork
-from harness.models.pixel_networks import FCN
-from harness.models.resnet import ENCODERS
-from harness.models.resnet import ResNet
+from harness.models.faster_rcnn import POOLED, FasterRCNN
+from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes
+from harness.models.pixel_networks import FCN, DepthNetwork
+from harness.models.resnet import ENCODERS, ResNet
 from harness.planning import cost_model
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.cost_model import Speed
-from harness.planning.cost_model import estimate_cost
-from harness.planning.cost_model import read_network_costs
+from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
 from harness.planning.machines import Machine
 from harness.specs.costs import Form
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import Depth
-from harness.specs.detection import Detection
-from harness.specs.detection import REGIONS
+from harness.specs.detection import REGIONS, Detection
 from harness.specs.linear import Linear
 from harness.specs.logistic import PASSES
 from harness.specs.pretraining import Pretrain
 from harness.specs.segmentation import Segmentation
 from harness.specs.untrained import RandomEncoder
 from harness.training.distributed import Ranks
-from harness.training.state import build_state
-from harness.training.state import build_supervised
-from harness.training.step import Plan
-from harness.training.step import group_loss
-from torch import nn
-from torch.utils.flop_counter import FlopCounterMode
-import pytest
-import torch
+from harness.training.state import build_state, build_supervised
+from harness.training.step import Plan, group_loss
 
 MACHINE = Machine(
     device="device",
