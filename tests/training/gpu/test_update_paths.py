@@ -276,11 +276,12 @@ def assert_near(found: list[Result], statistics: int, precision: Precision) -> N
 def variants(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
     """Let a test use every variant of an update with one group of images per update and with two.
 
-    Only the variant `quick` with one group is not slow. CI tests compiled variants only with one group, because each
-    compilation takes about 10 s.
+    Only the variant `quick` with one group is not slow. Of the compiled variants, CI tests only the most
+    complicated one with one group, because each compilation takes about 10 s.
     """
-    marks = {(quick, BATCH): (), **{(way, BATCH // 2): pytest.mark.soak for way in ways if "compiled" in way}}
-    each = itertools.product(ways, (BATCH, BATCH // 2))
+    each = list(itertools.product(ways, (BATCH, BATCH // 2)))
+    marks = {one: pytest.mark.soak for one in each if "compiled" in one[0] and one != (ENDS[1], BATCH)}
+    marks |= {(quick, BATCH): ()}
     return pytest.mark.parametrize(
         ("way", "statistics"), [pytest.param(*one, marks=marks.get(one, pytest.mark.slow)) for one in each]
     )
@@ -322,8 +323,9 @@ def _work(_rank: int, way: str, shapes: Sequence[tuple[int, int]]) -> list[Tenso
     ("way", "shapes"),
     [
         pytest.param(ENDS[0], SHARED, marks=pytest.mark.slow),
-        pytest.param(ENDS[1], SHARED[:1], marks=pytest.mark.slow),
-        pytest.param(ENDS[1], SHARED[1:], marks=pytest.mark.soak),  # each shape is compiled for half a minute
+        # Each shape is compiled for half a minute; test_batch_statistics.py compiles a small network on two processes.
+        pytest.param(ENDS[1], SHARED[:1], marks=pytest.mark.soak),
+        pytest.param(ENDS[1], SHARED[1:], marks=pytest.mark.soak),
     ],
 )
 def test_updates_on_two_processes(way: str, shapes: Sequence[tuple[int, int]]) -> None:
