@@ -18,7 +18,7 @@ _ONE: dict[Kind, str] = {
     "evaluations": "evaluation",
     "profiles": "profile",
     "tables": "table",
-    "views": "views",
+    "views": "file of views",
     "imported": "imported encoder",
 }
 
@@ -38,6 +38,22 @@ def named_file(kind: Kind, name: str, where: str | None = None) -> Document:
     if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
         raise ConfigError(f"{where or shown(folder)}: {unknown(name, names_of(kind), _ONE[kind])}")
     return read_yaml(path)
+
+
+def read_with_bases(kind: Kind, name: str, where: str | None = None) -> tuple[Document, ...]:
+    """Read a file of experiments/, followed by the file that it `extends`, by the one that this one extends, and so on.
+
+    `where` is the file and line that contain the name, or None if the user typed the name.
+    """
+    document = named_file(kind, name, where)
+    chain = {name: document}
+    while (base := document.data.get("extends")) is not None:
+        if not isinstance(base, str):
+            raise document.error("extends", f"must be the name of one file in experiments/{kind}, not {base!r}")
+        if base in chain:
+            raise document.error("extends", f"the {_ONE[kind]} '{base}' would extend itself")
+        document = chain[base] = named_file(kind, base, document.where("extends"))
+    return tuple(chain.values())
 
 
 def profile_names() -> list[str]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields, make_dataclass
 from functools import cache
 from typing import Any
 
-from harness.config.experiment_files import named_file, names_of
+from harness.config.experiment_files import named_file, names_of, read_with_bases
 from harness.config.layered_config import Layers
 from harness.config.yaml_document import Document, read_as
 from harness.core.errors import ConfigError
@@ -79,7 +79,17 @@ class ProfileFile:
 
 
 def read_profile(name: str) -> tuple[ProfileFile, Document]:
+    """Read a profile, without the profiles that it extends."""
     document = named_file("profiles", name)
+    return _parse_profile(document), document
+
+
+def with_bases(name: str) -> tuple[tuple[ProfileFile, Document], ...]:
+    """Read a profile, followed by the profile that it extends, by the one that this one extends, and so on."""
+    return tuple((_parse_profile(document), document) for document in read_with_bases("profiles", name))
+
+
+def _parse_profile(document: Document) -> ProfileFile:
     kinds = ("pretrain", *EVALUATION_CONFIGS)
     parsed = read_as(_with_sections(kinds), document)
     sections = {kind: parsed.section(kind) for kind in kinds}
@@ -94,18 +104,7 @@ def read_profile(name: str) -> tuple[ProfileFile, Document]:
             if len(told) != 1 or (how.floor is not None and told != ["factor"]):
                 problem = "give exactly one of value, table, relative, factor and complement; floor requires factor"
                 raise document.error(f"{section}.{key}", problem)
-    return parsed, document
-
-
-def with_bases(name: str) -> tuple[tuple[ProfileFile, Document], ...]:
-    """Return a profile, followed by the profile that it extends, by the one that this one extends, and so on."""
-    found = {name: read_profile(name)}
-    while (base := found[name][0].extends) is not None:
-        if base in found:
-            raise found[name][1].error("extends", f"the profile '{base}' would extend itself")
-        found[base] = read_profile(base)
-        name = base
-    return tuple(found.values())
+    return parsed
 
 
 @cache

@@ -2,25 +2,57 @@
 
 from __future__ import annotations
 
-from harness.config.experiment_files import named_file
+from dataclasses import dataclass
+from typing import Any
+
+from harness.config.experiment_files import read_with_bases
 from harness.config.layered_config import Layers
+from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
+
+
+@dataclass(frozen=True)
+class _ExtendedDocument(Document):
+    """The settings of a file together with those that it takes over; `chain` begins with the file itself."""
+
+    chain: tuple[Document, ...]
+
+    def where(self, key: str) -> str:
+        """Return the line of the first file in the chain that sets the value, because this is the value in use."""
+        return next((document for document in self.chain if key in document.lines), self.chain[0]).where(key)
+
+
+def read_views(name: str, where: str | None = None) -> Document:
+    """Read experiments/views/<name>.yaml, with all settings that it takes over from the file that it extends.
+
+    `where` is the file and line that contain the name.
+    """
+    chain = read_with_bases("views", name, where)
+    views: dict[str, Any] = {}
+    for document in reversed(chain):
+        for view, settings in document.data.items():
+            inherited = views.get(view)
+            mergeable = isinstance(inherited, dict) and isinstance(settings, dict)
+            views[view] = inherited | settings if mergeable else settings
+    views.pop("extends", None)
+    lines = {key: line for document in reversed(chain) for key, line in document.lines.items()}
+    return _ExtendedDocument(chain[0].path, views, lines, chain)
 
 
 def with_views(layers: Layers) -> Layers:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
     if layers.has("data.views") and isinstance(name := layers.get("data.views"), str):
-        layers.include("data.views", named_file("views", name, layers.where("data.views")))
+        layers.include("data.views", read_views(name, layers.where("data.views")))
     return layers
 
 
 def with_view(layers: Layers) -> Layers:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
-    if isinstance(told := layers.get("data.view"), str):
+    if isinstance(text := layers.get("data.view"), str):
         where = layers.where("data.view")
-        name, _, part = told.partition(".")
-        document = named_file("views", name, where)
+        name, _, part = text.partition(".")
+        document = read_views(name, where)
         if part not in document.data:
-            raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{told}'")
+            raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{text}'")
         layers.include("data.view", document, part)
     return layers

@@ -77,6 +77,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
         "extends",
         "extend itself",
     ),
+    "unknown base of a profile": (LAPTOP, "machine: cpu", "machine: cpu\nextends: cifar", "did you mean 'cifar10'"),
     "no seeds": (TABLE, "[0, 1, 2]", "[]", "seeds"),
     "seed twice": (TABLE, "[0, 1, 2]", "[0, 1, 1]", "seeds"),
     "another table": (TABLE, 'table: "5b"', 'table: "5a"', "table"),

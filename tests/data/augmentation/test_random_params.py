@@ -7,11 +7,11 @@ from itertools import permutations
 
 import numpy as np
 import pytest
-import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 from scipy.stats import chisquare
 
+from harness.config.views import read_views
 from harness.core.from_dict import structure
 from harness.core.paths import project_root
 from harness.data.augmentation import randaugment
@@ -119,7 +119,7 @@ TABLE_17 = {
 
 def named_views(name: str) -> Views:
     """Return the views defined by a file in experiments/views."""
-    data = yaml.safe_load((project_root() / "experiments" / "views" / f"{name}.yaml").read_text())
+    data = read_views(name).data
     views = structure(Views, data)
     assert isinstance(views, Views)
     return views

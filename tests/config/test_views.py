@@ -1,0 +1,54 @@
+"""Check that a file in experiments/views takes over the settings of the file that it extends."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness.config.expand import expand
+from harness.config.views import read_views
+from harness.core.errors import ConfigError
+
+Edit = Callable[[str, str, str], None]
+
+
+@pytest.fixture
+def chain(edit: Edit) -> None:
+    """Make the recipe of Table 5b use the views `top`, which extend `middle`, which extend `byol`."""
+    Path("experiments/views/top.yaml").write_text("extends: middle\nsecond: {flip: 0.25}\n")
+    Path("experiments/views/middle.yaml").write_text("extends: byol\nsecond:\n  flip: 0.75\n  hue: 0.3\n")
+    edit("recipes/byol_r50_300ep.yaml", "views: byol", "views: top")
+
+
+@pytest.mark.usefixtures("chain")
+def test_the_nearest_file_sets_each_value() -> None:
+    """Check that a file's own values come before those of its bases, and that reading it does not change a base."""
+    top, byol = read_views("top").data, read_views("byol").data
+    assert top == {"first": byol["first"], "second": byol["second"] | {"flip": 0.25, "hue": 0.3}}
+    assert (byol["second"]["flip"], byol["second"]["hue"]) == (0.5, 0.1)
+
+
+@pytest.mark.usefixtures("chain")
+@pytest.mark.parametrize(
+    ("file", "old", "new", "message"),
+    [
+        ("top", "flip: 0.25", "flip: 25", "top.yaml:2: data.views.second.flip: "),
+        ("middle", "hue: 0.3", "hue: much", "middle.yaml:4: data.views.second.hue: must be a number"),
+        ("byol", "solarize: 0.2", "solarize: 20", "byol.yaml:25: data.views.second.solarize: "),
+        ("middle", "hue:", "huee:", "middle.yaml:4: data.views.second.huee: unknown key 'huee'; did you mean 'hue'?"),
+        ("top", "{flip: 0.25}", "0.25", "top.yaml:2: data.views.second: must be a mapping"),
+        ("middle", "byol", "boyl", "middle.yaml:1: unknown file of views 'boyl'; did you mean 'byol'?"),
+        ("middle", "byol", "top", "middle.yaml:1: extends: the file of views 'top' would extend itself"),
+        ("middle", "byol", "[byol]", "middle.yaml:1: extends: must be the name of one file in experiments/views"),
+    ],
+)
+def test_a_mistake_is_reported_in_the_file_that_contains_it(
+    edit: Edit, file: str, old: str, new: str, message: str
+) -> None:
+    """Check that an error names the file and line of the mistake, however many files extend this file."""
+    edit(f"views/{file}.yaml", old, new)
+    with pytest.raises(ConfigError) as caught:
+        expand("5b", "imagenet")
+    assert str(caught.value).startswith(f"experiments/views/{message}")
