@@ -26,9 +26,9 @@ from harness.planning.site import read_site
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.sqlite_store import store_at
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.sqlite_store import open_tracking_store
+from harness.tracking.sync import sync_runs
 
 ROOT = Path(__file__).resolve().parents[1]
 CURVE = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rate")
@@ -100,9 +100,9 @@ def generate(home: Path, number: int, points: int) -> None:
     from sqlalchemy import Engine, event  # noqa: PLC0415  # takes seconds to import
 
     event.listen(Engine, "connect", lambda connection, _: connection.execute("PRAGMA synchronous = OFF"))
-    runs = Runs(home / "runs")
+    runs = RunsFolder(home / "runs")
     for record in records(number):
-        folder = runs.folder(record.key)
+        folder = runs.attempt_folder(record.key)
         folder.mkdir(parents=True)
         (folder / "record.json").write_text(json.dumps(asdict(record), indent=1, sort_keys=True))
         draw = random.Random(record.key)
@@ -110,7 +110,7 @@ def generate(home: Path, number: int, points: int) -> None:
         (folder / "spool.jsonl").write_text("\n".join(lines) + "\n")
     started = time.monotonic()
     labels = {key: own for plan in plan_all_tables(read_site()) for key, own in plan.labels().items()}
-    sent = sync(runs, store_at(f"sqlite:///{home / 'mlflow.db'}"), runs.keys(), labels)
+    sent = sync_runs(runs, open_tracking_store(f"sqlite:///{home / 'mlflow.db'}"), runs.keys(), labels)
     print(f"{len(sent)} runs sent to MLflow in {time.monotonic() - started:.0f} s", flush=True)
 
 
@@ -168,7 +168,9 @@ def main() -> int:
             shutil.copytree(ROOT / name, root / name, ignore=shutil.ignore_patterns("built"))
         if not (home / "mlflow.db").exists():
             generate(home, chosen.runs, chosen.points)
-        print(f"{len(Runs(home / 'runs').keys())} runs, {(home / 'mlflow.db').stat().st_size / 1e6:.0f} MB of MLflow")
+        print(
+            f"{len(RunsFolder(home / 'runs').keys())} runs, {(home / 'mlflow.db').stat().st_size / 1e6:.0f} MB of MLflow"
+        )
         built = set()
         uri = f"sqlite:///{home.resolve() / 'mlflow.db'}"
         if chosen.server:

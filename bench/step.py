@@ -36,7 +36,7 @@ from torch.profiler import ProfilerActivity, profile
 
 from bench.step_feed import COLOURS, with_feed
 from bench.step_peers import OTHERS, TAU, Step
-from harness.core.devices import compiles_kernels, device_name
+from harness.core.devices import can_compile_kernels, device_name
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import draw_view_params
 from harness.models import norm
@@ -276,7 +276,7 @@ def measured(
     size = size or usual
     spec = declared(encoder, size, (hidden, outputs), batch, precision)
     views = noise(spec, device)
-    compiled, on_cpu = compiles_kernels(device), device.type == "cpu"
+    compiled, on_cpu = can_compile_kernels(device), device.type == "cpu"
     has_peers, least_s = encoder != "resnet_tiny" and not chosen.alone, chosen.seconds
     prepare_device(precision, device)
     own = ours(spec, views, device, compiled=compiled)

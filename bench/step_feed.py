@@ -14,7 +14,7 @@ import numpy as np
 import torch
 from PIL import Image
 
-from harness.core.parallel_map import cores
+from harness.core.parallel_map import usable_cores
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.loader import Loader
@@ -65,12 +65,12 @@ def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str,
 
     with (
         tempfile.TemporaryDirectory() as folder,
-        Loader(photographs(Path(folder), batch), batch, size, cores(), device) as loader,
+        Loader(photographs(Path(folder), batch), batch, size, usable_cores(), device) as loader,
     ):
         batches = LookAhead(
             (
                 tuple(
-                    augment.make_views(*each, *COLOURS, cores())
+                    augment.make_views(*each, *COLOURS, usable_cores())
                     for each in zip(one.crops, one.view_params, strict=True)
                 )
                 for one in loader.batches(order, drawn)

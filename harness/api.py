@@ -26,10 +26,10 @@ from harness.specs.base import Subject, subject_of
 from harness.specs.pretraining import Pretrain
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import FINISHED
-from harness.tracking.results import Live
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.results import LiveResults
 from harness.tracking.spec_file import read_spec
-from harness.tracking.sync import sync
+from harness.tracking.sync import sync_runs
 
 if TYPE_CHECKING:
     from harness.evaluation.encoder import Encoder
@@ -137,11 +137,11 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
     """
     expansions = expand_tables(parse_table_names(names), profile, seeds)
     runs, store = read_site().runs, MemoryStore()
-    sync(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=print_warning)
+    sync_runs(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=print_warning)
     rows, settings = [], []
     for expansion in expansions:
         members = {(member.cell, member.seed): member for member in expansion.members}
-        collected = collect_results(expansion, Live(store, runs))
+        collected = collect_results(expansion, LiveResults(store, runs))
         tested = _cells_with_test_results(expansion, collected)
         for cell, seed_results in collected.items():
             for result in seed_results:
@@ -161,7 +161,7 @@ def _cells_with_test_results(expansion: Expansion, collected: Mapping[str, list[
 
 def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
     """Return the state, keys and metrics of a seed; a retired run has no metrics."""
-    ended = [run for run in (result.subject, result.evaluation) if run is not None and run.state in FINISHED]
+    ended = [run for run in (result.subject, result.evaluation) if run is not None and run.state in FINISHED_STATES]
     metrics = {name: value for run in ended for name, value in run.results.items()}
     if not tested:
         metrics = {name: value for name, value in metrics.items() if name.startswith("pretrain.") or ".valid." in name}
@@ -191,7 +191,9 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
     keys = [resolve_run_key(address, profile, runs)]
     if ":" in address:
         keys.append(resolve_cell(address, profile).members[0].evaluation_key)
-    points = [point for key in dict.fromkeys(keys) for point in MetricLog(runs.folder(key) / "spool.jsonl").read()]
+    points = [
+        point for key in dict.fromkeys(keys) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
+    ]
     if not points:
         raise ConfigError(f"{address} has reported no metrics yet", _missing_run_remedy(address, profile))
     reports = pd.DataFrame({"step": point.step, "time": point.time_unix_ms, **point.metrics} for point in points)

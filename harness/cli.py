@@ -22,8 +22,8 @@ from typing import NoReturn
 
 from harness import __version__
 from harness.core.errors import ConfigError, UserError
-from harness.core.redaction import one_line
-from harness.core.signals import KEPT
+from harness.core.redaction import escape_controls
+from harness.core.signals import RESUME_HINT
 
 VERBS = {
     "run": "execute the missing runs, then write the report",
@@ -88,11 +88,11 @@ def main(arguments: list[str] | None = None) -> int:
         command = options.pop("command")
         return command(**options)
     except UserError as error:
-        print(f"harness: {one_line(error)}", file=sys.stderr)
+        print(f"harness: {escape_controls(error)}", file=sys.stderr)
         return 2
     except BrokenPipeError:  # the program that reads our output has closed the pipe, as `head` does
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # discard the output that is still in the buffer
         return 0
     except KeyboardInterrupt as end:
-        print(f"harness: stopped; {KEPT}", file=sys.stderr)
+        print(f"harness: stopped; {RESUME_HINT}", file=sys.stderr)
         return 128 + getattr(end, "signal", signal.SIGINT)

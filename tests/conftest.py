@@ -31,9 +31,9 @@ from harness.specs.base import Spec
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
-from harness.tracking.attempt import Attempt, begin
+from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import PREFIX, SqliteStore
 from tests.support import FAIR_RAY, copy_declarations, python_path
 
@@ -123,9 +123,9 @@ def float64() -> Iterator[None]:
 
 
 @pytest.fixture
-def runs(tmp_path: Path) -> Runs:
+def runs(tmp_path: Path) -> RunsFolder:
     """Return an empty runs folder."""
-    return Runs(tmp_path / "runs")
+    return RunsFolder(tmp_path / "runs")
 
 
 @pytest.fixture
@@ -174,7 +174,7 @@ own:
 
 
 @pytest.fixture
-def write(runs: Runs) -> Callable[..., Record]:
+def write(runs: RunsFolder) -> Callable[..., Record]:
     """Return a function that writes the record of a run with the given spec and state."""
 
     def record(spec: Spec, state: Any, **changes: Any) -> Record:
@@ -196,17 +196,17 @@ def write(runs: Runs) -> Callable[..., Record]:
 @pytest.fixture
 def read_here(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let `harness prepare` read files in this process, because a child process would not see patched objects."""
-    monkeypatch.setattr(prepare_command, "run_limited", lambda work, *arguments, **_: work(*arguments))
+    monkeypatch.setattr(prepare_command, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
 
 
 @pytest.fixture
-def hold(runs: Runs) -> Iterator[Callable[[str], Attempt]]:
+def hold(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
     """Return a function that reserves a run, as a process that executes the run does, until the end of the test."""
     held = []
 
     def taken(key: str) -> Attempt:
         facts: dict[str, Any] = {"kind": "", "spec": {}, "commit": "other", "environment": {}, "started_unix_s": 0.0}
-        attempt = begin(runs, key, lambda known: known or Record(key=key, state="running", **facts))
+        attempt = begin_attempt(runs, key, lambda known: known or Record(key=key, state="running", **facts))
         assert isinstance(attempt, Attempt)
         held.append(attempt)
         return attempt
@@ -225,7 +225,7 @@ def two_cells() -> Expansion:
 
 
 @pytest.fixture
-def planned(runs: Runs) -> Callable[..., Plan]:
+def planned(runs: RunsFolder) -> Callable[..., Plan]:
     """Return a function that plans the missing runs of tables, given the current content of the runs folder."""
 
     def make(*expansions: Expansion) -> Plan:
@@ -235,7 +235,7 @@ def planned(runs: Runs) -> Callable[..., Plan]:
 
 
 @pytest.fixture
-def place(runs: Runs, data: Path) -> RunContext:
+def place(runs: RunsFolder, data: Path) -> RunContext:
     """Return the context (folders, device, threads) in which the tests execute runs."""
     return RunContext(runs=str(runs.path), data=str(data), commit="test")
 

@@ -26,7 +26,7 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureStore
 from harness.execution import encoders
 from harness.specs.run_key import plain
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import with_golden_home
@@ -90,7 +90,7 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
     """Check that `embed` and the transfer evaluations compute the same features of photos with different shapes."""
     prepare_dataset("flowers-stand-in", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-stand-in", tmp_path)
-    network = encoders.load_encoder(Runs(home / "runs"), ENCODER)
+    network = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER)
     store = FeatureStore(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
     store.keep("valid")
     beton = Beton(flowers.beton_path("valid"))
@@ -138,7 +138,7 @@ def test_errors_say_what_to_do(home: Path, call: Callable[[], object], said: str
 
 def test_a_diverged_pretraining_has_no_encoder(home: Path) -> None:
     """Check that no command is suggested for a diverged pretraining, because a sweep would not repeat it."""
-    runs = Runs(home / "runs")
+    runs = RunsFolder(home / "runs")
     record = runs.read(INTERRUPTED)
     assert record is not None
     runs.write(replace(record, state="diverged"))
@@ -149,7 +149,7 @@ def test_a_diverged_pretraining_has_no_encoder(home: Path) -> None:
 
 def finish_runs(home: Path, names: Sequence[str], profile: str) -> int:
     """Record results for all runs of a sweep, in place of `harness run`; the held-out score of a run is its tau."""
-    runs = Runs(home / "runs")
+    runs = RunsFolder(home / "runs")
     known = runs.read(EVALUATION)
     assert known is not None
     for member in expand(names[0], profile).members:

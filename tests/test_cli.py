@@ -17,7 +17,7 @@ from harness.config.expand import expand
 from harness.config.table_file import table_ids
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations, python_path
 
 
@@ -216,7 +216,7 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
         environment={},
         started_unix_s=1.0,
     )
-    Runs(tmp_path / "home" / "runs").write(record)
+    RunsFolder(tmp_path / "home" / "runs").write(record)
     planned = _json(capsys, "plan", "5b", "--seeds", "1", "--cell", "byol", "--json")
     assert (planned["profile"], planned["shared"]) == ("laptop", 0)
     assert [(run["key"], run["kind"], run["state"]) for run in planned["runs"]] == [

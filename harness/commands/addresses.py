@@ -9,7 +9,7 @@ from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
 from harness.config.sweep_table import declared_names
 from harness.core.errors import ConfigError
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
 def address_with_seed(address: str, seed: int | None) -> str:
@@ -46,7 +46,7 @@ def resolve_cell(address: str, profile: str) -> Expansion:
     return replace(expansion, members=members)
 
 
-def resolve_run_key(address: str, profile: str, runs: Runs) -> str:
+def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     """Return the full key of a run, given the beginning of the key or a table cell such as `table5b:byol`.
 
     If the user named a cell, return the key of the encoder that the cell evaluates. If the user named a cell without a

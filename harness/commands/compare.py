@@ -11,9 +11,9 @@ from harness.commands.arguments import add_profile, add_table_names
 from harness.commands.output import pluralize, print_line, print_table, text_table
 from harness.commands.rendering import build_tables, read_layouts
 from harness.commands.selection import expand_tables, parse_table_names
-from harness.core.atomic_write import write_for_user
+from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
-from harness.core.limited_process import room_for, run_limited
+from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.specs.metrics import METRICS, Metric
 from harness.tracking.results_file import ResultsFile
@@ -32,8 +32,8 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
     """Print the means in two results files for each cell and metric, and their difference with its interval."""
-    room, files = room_for(first) + room_for(second), f"{first} and {second}"
-    return run_limited(_compare, first, second, names, profile, out, room=room, files=files)
+    room, files = memory_limit_for(first) + memory_limit_for(second), f"{first} and {second}"
+    return run_with_memory_limit(_compare, first, second, names, profile, out, limit_bytes=room, files=files)
 
 
 def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
@@ -52,7 +52,7 @@ def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out:
         print_line(f"{pluralize(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
     if out is not None:
         title = f"first: {first.name}, second: {second.name}, difference: second - first, profile: {profile}"
-        write_for_user(out, _markdown(title, rows).encode(), "name another file with --out")
+        write_user_file(out, _markdown(title, rows).encode(), "name another file with --out")
         print_line(f"written: {out}")
     return 0
 

@@ -18,8 +18,8 @@ from harness.commands.output import print_json
 from harness.commands.planning import plan_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.profile import read_profile
-from harness.core.check_result import CheckResult, fail
-from harness.core.redaction import masked, one_line
+from harness.core.check_result import CheckResult, fail_result
+from harness.core.redaction import escape_controls, mask_secrets
 from harness.doctor.all_checks import list_checks
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY
@@ -56,7 +56,9 @@ def _run_all_checks(
     try:
         site = run_in_thread(read_site).result(CHECK_TIMEOUT_S)
     except TimeoutError:  # resolving a path accesses its disk or network storage, which may not answer
-        yield fail("site", f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s", STORAGE_REMEDY)
+        yield fail_result(
+            "site", f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s", STORAGE_REMEDY
+        )
         return
     plan = run_in_thread(lambda: plan_runs(expansions, profile, site, measured=False))
     tracking = Check("mlflow", partial(_check_mlflow, site.tracking_uri), TRACKING_REMEDY)
@@ -64,13 +66,15 @@ def _run_all_checks(
 
 
 def _check_mlflow(uri: str) -> CheckResult:
-    from harness.tracking.health import health  # noqa: PLC0415  # importing MLflow takes seconds
+    from harness.tracking.health import check_mlflow  # noqa: PLC0415  # importing MLflow takes seconds
 
-    return health(uri)
+    return check_mlflow(uri)
 
 
 def _redact(result: CheckResult) -> CheckResult:
-    return replace(result, found=one_line(masked(result.found)), remedy=one_line(masked(result.remedy)))
+    return replace(
+        result, found=escape_controls(mask_secrets(result.found)), remedy=escape_controls(mask_secrets(result.remedy))
+    )
 
 
 def _print_results(results: Iterable[CheckResult]) -> Iterator[CheckResult]:

@@ -11,7 +11,7 @@ from harness.commands.results import open_store, sync_to_mlflow
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
-from harness.tracking.results import Live
+from harness.tracking.results import LiveResults
 from harness.tracking.results_file import write_results_file
 
 
@@ -27,7 +27,7 @@ def export_results(file: Path) -> int:
     _, known = sync_to_mlflow(store, site, plans)
     keys = set().union(*(plan.keys() for plan in plans))
     try:
-        written = write_results_file(file, Live(store, site.runs, known), keys, current_commit())
+        written = write_results_file(file, LiveResults(store, site.runs, known), keys, current_commit())
     except OSError as error:
         raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
     size = file.stat().st_size / 1e6

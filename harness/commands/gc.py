@@ -34,14 +34,14 @@ def gc(runs: bool, yes: bool) -> int:
     named = set().union(*(plan.keys() for plan in plans))
     awaited = {key for plan in plans for run in plan.missing for key in run.spec.needs}
 
-    def find_garbage() -> list[garbage_collection.Rubbish]:
-        rest = garbage_collection.unnamed(site.runs, site.ray, named) if runs else ()
-        return [*garbage_collection.rubbish(site.runs, site.ray, named, awaited), *rest]
+    def find_garbage() -> list[garbage_collection.Garbage]:
+        rest = garbage_collection.find_unreferenced_runs(site.runs, site.ray, named) if runs else ()
+        return [*garbage_collection.find_garbage(site.runs, site.ray, named, awaited), *rest]
 
     listed = find_garbage()
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
-    if not runs and (others := list(garbage_collection.unnamed(site.runs, site.ray, named))):
+    if not runs and (others := list(garbage_collection.find_unreferenced_runs(site.runs, site.ray, named))):
         kept = f"runs that no table of this checkout names are kept ({len(others)}, {_megabytes(others)})"
         print_line(f"{kept}; `harness gc --runs` lists them too")
     if not listed:
@@ -58,11 +58,11 @@ def gc(runs: bool, yes: bool) -> int:
     if errors:
         first, why = next(iter(errors.items()))
         problem = f"{len(errors)} of {len(to_delete)} could not be deleted, such as {first.path} ({why})"
-        raise ConfigError(f"{problem}; {retire.REMEDY}")
+        raise ConfigError(f"{problem}; {retire.WRITE_REMEDY}")
     return 0
 
 
-def _try_to_remove(entry: garbage_collection.Rubbish) -> str | None:
+def _try_to_remove(entry: garbage_collection.Garbage) -> str | None:
     """Delete a file or folder; return the reason if that fails, and None otherwise."""
     try:
         entry.remove()
@@ -71,7 +71,7 @@ def _try_to_remove(entry: garbage_collection.Rubbish) -> str | None:
     return None
 
 
-def _megabytes(listed: Sequence[garbage_collection.Rubbish]) -> str:
+def _megabytes(listed: Sequence[garbage_collection.Garbage]) -> str:
     return f"{sum(entry.bytes for entry in listed) / 1e6:.1f} MB"
 
 

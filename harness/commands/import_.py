@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.output import print_line
-from harness.core.limited_process import room_for, run_limited
+from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
 
@@ -21,7 +21,9 @@ def import_encoder(file: Path, name: str) -> int:
     """Store an encoder from another project as a finished run."""
     # import the module before memory is limited, so that torch's own memory does not count towards the limit
     module = "harness.interop.importing"
-    return run_limited(_import_encoder, file, name, room=room_for(file), files=file, preload=module)
+    return run_with_memory_limit(
+        _import_encoder, file, name, limit_bytes=memory_limit_for(file), files=file, preload=module
+    )
 
 
 def _import_encoder(file: Path, name: str) -> int:

@@ -9,15 +9,15 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.table import Table as Grid
 
-from harness.core.redaction import one_line
+from harness.core.redaction import escape_controls
 
 
 def print_line(line: str) -> None:
-    print(one_line(line), flush=True)
+    print(escape_controls(line), flush=True)
 
 
 def print_warning(line: str) -> None:
-    print(f"harness: {one_line(line)}", file=sys.stderr, flush=True)
+    print(f"harness: {escape_controls(line)}", file=sys.stderr, flush=True)
 
 
 def print_json(value: object) -> int:

@@ -20,7 +20,7 @@ from harness.planning.progress import run_title
 from harness.planning.site import Site
 from harness.planning.throughput import measured_speeds
 from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
 def plan_runs(
@@ -73,7 +73,7 @@ def plan_all_tables(site: Site) -> list[Plan]:
     return plans
 
 
-def _recorded_seeds(runs: Runs) -> set[int]:
+def _recorded_seeds(runs: RunsFolder) -> set[int]:
     """Return the seeds of all runs that ever started; users may have requested more seeds than a table declares."""
     seeds = set()
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping

@@ -14,7 +14,7 @@ from harness.commands.planning import plan_runs
 from harness.commands.rendering import ReportDestination, read_layouts, render_report
 from harness.commands.results import read_results_without_sync, sync_and_read_results
 from harness.commands.selection import expand_tables, parse_table_names
-from harness.core.atomic_write import write_whole
+from harness.core.atomic_write import write_atomically
 from harness.core.errors import ConfigError
 from harness.core.paths import shown
 from harness.planning.site import read_site
@@ -66,7 +66,7 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     site = read_site()
     results = read_results_without_sync(plan_runs([cell], profile, site, measured=False), site)
     facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)
-    write_whole(out / "README.md", render_model_card(cell, chosen, results, facts, libraries, licence).encode())
+    write_atomically(out / "README.md", render_model_card(cell, chosen, results, facts, libraries, licence).encode())
     print_line(f"{shown(out)}: README.md shows how to load the encoder")
 
 
@@ -82,7 +82,7 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     render_report(selection, layouts, expansions, profile, results, {}, prepared, destination)
     write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
     card = render_results_card((layouts[table] for table in selection.tables), profile, current_commit(), licence)
-    write_whole(out / "README.md", card.encode())
+    write_atomically(out / "README.md", card.encode())
     print_line(
         f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz"
     )

@@ -29,7 +29,7 @@ from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
 from harness.scheduling.demand import RehearsedRuns
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import FEATURES, Runs
+from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -100,18 +100,18 @@ def _rehearsal_lock(site: Site) -> Iterator[None]:
         yield
 
 
-def _reset_and_plan(short: Sequence[Expansion], profile: str, site: Site, real: Runs) -> Plan:
+def _reset_and_plan(short: Sequence[Expansion], profile: str, site: Site, real: RunsFolder) -> Plan:
     """Delete earlier results of the short runs, link to the imported encoders, and plan the short runs."""
     plan = plan_runs(short, profile, site, measured=False)
     for key in plan.keys():  # noqa: SIM118  # a plan is not a mapping
-        shutil.rmtree(site.runs.base(key), ignore_errors=True)
+        shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
     for file in (*site.home.glob("mlflow.db*"), site.home / KILLED):
         file.unlink(missing_ok=True)
     for key, subject in plan.subjects.items():
-        encoder = real.folder(key) / "encoder.safetensors"
+        encoder = real.attempt_folder(key) / "encoder.safetensors"
         if subject.imported and encoder.exists():
-            site.runs.folder(key).mkdir(parents=True)
-            (site.runs.folder(key) / encoder.name).symlink_to(encoder)
+            site.runs.attempt_folder(key).mkdir(parents=True)
+            (site.runs.attempt_folder(key) / encoder.name).symlink_to(encoder)
     return plan_runs(short, profile, site, measured=False)
 
 
@@ -163,9 +163,9 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     ]
 
 
-def _delete_large_files(runs: Runs, key: str) -> None:
+def _delete_large_files(runs: RunsFolder, key: str) -> None:
     """Delete the large files of a rehearsed run, and keep the small ones, from which `harness plan` reads speeds."""
-    for name in ("checkpoints", FEATURES):
-        shutil.rmtree(runs.folder(key) / name, ignore_errors=True)
-    for file in runs.folder(key).glob("*.safetensors"):
+    for name in ("checkpoints", FEATURES_FOLDER):
+        shutil.rmtree(runs.attempt_folder(key) / name, ignore_errors=True)
+    for file in runs.attempt_folder(key).glob("*.safetensors"):
         file.unlink()

@@ -15,7 +15,7 @@ from harness.config.expand import declared_cells
 from harness.config.expanded_table import Expansion
 from harness.config.sweep_file import declaration, read_sweep, sweep_folder, sweep_names
 from harness.config.table_file import table_ids
-from harness.core.atomic_write import write_whole
+from harness.core.atomic_write import write_atomically
 from harness.core.paths import output_root
 from harness.planning.plan import Plan
 from harness.planning.progress import read_snapshots as board_lines
@@ -197,7 +197,7 @@ def _write_sweep(
 
     files = {folder / f"{table.layout.name}.{form}": content for form, content in render_sweep_figure(table).items()}
     for path, content in files.items():
-        write_whole(path, content)
+        write_atomically(path, content)
     figures = [(table.layout.name, table.caption, path) for path in files if path.suffix == ".svg"]
     return [*files, _write_page(folder, (table,), [expansion], figures, results, progress, ())]
 
@@ -208,7 +208,7 @@ def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
 
     files = {folder / f"agreement.{form}": content for form, content in render_agreement_figure(tables).items()}
     for path, content in files.items():
-        write_whole(path, content)
+        write_atomically(path, content)
     if files:
         print_line(f"drawn: {_format_paths(list(files))}")
     return next(iter(files), None)

@@ -17,12 +17,12 @@ from harness.commands.rendering import (
     report_folder,
 )
 from harness.commands.selection import expand_tables, parse_table_names
-from harness.core.limited_process import room_for, run_limited
-from harness.core.redaction import masked, one_line
+from harness.core.limited_process import memory_limit_for, run_with_memory_limit
+from harness.core.redaction import escape_controls, mask_secrets
 from harness.planning.site import read_site
-from harness.tracking.results import Live, Results
+from harness.tracking.results import LiveResults, Results
 from harness.tracking.results_file import ResultsFile
-from harness.tracking.sqlite_store import store_at
+from harness.tracking.sqlite_store import open_tracking_store
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -46,7 +46,9 @@ def report(names: Sequence[str], profile: str, seeds: int | None, source: str | 
     if source is not None:
         if "://" in source:
             return _report_from(names, profile, seeds, source)
-        return run_limited(_report_from, names, profile, seeds, source, room=room_for(Path(source)), files=source)
+        return run_with_memory_limit(
+            _report_from, names, profile, seeds, source, limit_bytes=memory_limit_for(Path(source)), files=source
+        )
     selection = parse_table_names(names)
     expansions = expand_tables(selection, profile, seeds)
     site = read_site()
@@ -82,8 +84,12 @@ def _read_source(source: str) -> tuple[Results, str, str]:
     Return the results, a name for their folder, and a sentence that names the source.
     """
     if "://" in source:
-        return Live(store_at(source), None), "mlflow", f"Our numbers come from MLflow at {masked(source)}."
+        return (
+            LiveResults(open_tracking_store(source), None),
+            "mlflow",
+            f"Our numbers come from MLflow at {mask_secrets(source)}.",
+        )
     file = Path(source)
     results = ResultsFile(file)
     name = file.name.removesuffix(".gz").removesuffix(".json")
-    return results, name, one_line(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
+    return results, name, escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")

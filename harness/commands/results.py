@@ -10,10 +10,10 @@ from harness.core.errors import ConfigError
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.results import Live, Results
-from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import Store, Stored, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.results import LiveResults, Results
+from harness.tracking.sqlite_store import open_tracking_store
+from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
+from harness.tracking.sync import sync_runs
 from harness.tracking.sync_cache import sync_cached
 
 
@@ -27,42 +27,42 @@ def sync_and_read_results(plan: Plan, site: Site) -> Results:
     labels, store = plan.labels(), open_store(site)
     try:
         _, known = sync_cached(site.runs, store, keys, labels, print_warning)
-    except StoreError as error:
+    except TrackingError as error:
         print_warning(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
         store = MemoryStore(site.tracking_uri)
-        sync(site.runs, store, keys, labels, print_warning)
-        return Live(store, site.runs)
-    return Live(store, site.runs, known)
+        sync_runs(site.runs, store, keys, labels, print_warning)
+        return LiveResults(store, site.runs)
+    return LiveResults(store, site.runs, known)
 
 
 def read_results_without_sync(plan: Plan, site: Site) -> Results:
     """Return the results that MLflow would have after `harness sync`, without writing to MLflow."""
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    began, store = site.runs.began(keys), MemoryStore(site.tracking_uri)
+    began, store = site.runs.start_times(keys), MemoryStore(site.tracking_uri)
     try:
         in_mlflow = open_store(site).find(began, began)
         # if a run has both a record and a copy in MLflow, the record is used
         store.runs |= {key: replace(stored, stamp="") for key, stored in in_mlflow.items()}
-    except StoreError as error:
+    except TrackingError as error:
         print_warning(f"{error}; reporting from {site.runs.path}")
-    sync(site.runs, store, keys, warn=print_warning)
-    return Live(store, site.runs)
+    sync_runs(site.runs, store, keys, warn=print_warning)
+    return LiveResults(store, site.runs)
 
 
-def open_store(site: Site) -> Store:
-    return store_at(site.tracking_uri)
+def open_store(site: Site) -> TrackingStore:
+    return open_tracking_store(site.tracking_uri)
 
 
 def sync_to_mlflow(
-    store: Store,
+    store: TrackingStore,
     site: Site,
     plans: Sequence[Plan],
     rebuild: bool = False,
     verify: bool = False,
     keys: list[str] | None = None,
-) -> tuple[list[str], dict[str, Stored]]:
+) -> tuple[list[str], dict[str, TrackedRun]]:
     labels = {key: run_labels for plan in plans for key, run_labels in plan.labels().items()}
     try:
         return sync_cached(site.runs, store, keys or site.runs.keys(), labels, print_warning, rebuild, verify)
-    except StoreError as error:
+    except TrackingError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None

@@ -11,8 +11,8 @@ from harness.commands.results import open_store
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.tracking import retire as retire_module
-from harness.tracking.store import StoreError
-from harness.tracking.sync import sync
+from harness.tracking.store import TrackingError
+from harness.tracking.sync import sync_runs
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -24,11 +24,11 @@ def add_arguments(parser: ArgumentParser) -> None:
 def retire(address: str, profile: str, reason: str) -> int:
     """Retire a run, so that tables leave it out; the next sweep that needs the run trains it again."""
     site = read_site()
-    retired = retire_module.retire(site.runs, resolve_run_key(address, profile, site.runs), reason)
+    retired = retire_module.retire_run(site.runs, resolve_run_key(address, profile, site.runs), reason)
     for record in retired:
         print_line(f"retired {record.kind} {record.key}")
     try:
-        sync(site.runs, open_store(site), [record.key for record in retired], warn=print_warning)
-    except StoreError as error:
+        sync_runs(site.runs, open_store(site), [record.key for record in retired], warn=print_warning)
+    except TrackingError as error:
         raise ConfigError(f"{error}; the runs are retired here, and `harness sync` updates MLflow later") from None
     return 0

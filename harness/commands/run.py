@@ -19,9 +19,9 @@ from harness.planning.plan import read_status as standing
 from harness.planning.progress import run_title
 from harness.planning.site import Site, check_site_writable, read_site
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
-from harness.tracking.background_sync import Syncer
+from harness.tracking.background_sync import BackgroundSync
 from harness.tracking.record import Record, RecordError
-from harness.tracking.retire import retire
+from harness.tracking.retire import retire_run
 
 if TYPE_CHECKING:
     from harness.scheduling.driver import DriverOutcome
@@ -54,8 +54,8 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
     plan = plan_runs(chosen, profile, site)
     if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
         for run in changed:
-            # `retire` marks the run and its evaluations as invalid, so that the next plan contains them again
-            retire(site.runs, run.key, "its code has changed since then")
+            # `retire_run` marks the run and its evaluations as invalid, so that the next plan contains them again
+            retire_run(site.runs, run.key, "its code has changed since then")
         print_line(f"to be repeated: {', '.join(run_title(run) for run in changed)}")
         plan = plan_runs(chosen, profile, site)
     full_plan = plan_runs(expansions, profile, site, measured=False) if cell else plan
@@ -90,7 +90,9 @@ def _execute_missing(plan: Plan, site: Site) -> DriverOutcome:
     done = len(plan.runs) - len(plan.missing)
     print_line(f"{len(plan.missing)} runs to do, {done} done{shared}; results in {site.home}")
     begun: set[str] = set()
-    with Syncer(site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), print_warning):
+    with BackgroundSync(
+        site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), print_warning
+    ):
         return execute_plan(plan, site, print_line, begun=begun)
 
 
@@ -124,7 +126,9 @@ def _print_problems(plan: Plan, site: Site, outcome: DriverOutcome, records: Map
     for failure in outcome.failed:
         record = records.get(failure.key)
         reason = outcome.reasons.get(failure.key) or (record.error if record and record.state == "failed" else None)
-        print_warning(f"{run_title(failure)} failed: {reason or 'unknown error'} ({site.runs.folder(failure.key)})")
+        print_warning(
+            f"{run_title(failure)} failed: {reason or 'unknown error'} ({site.runs.attempt_folder(failure.key)})"
+        )
     for run in plan.missing:
         for note in records[run.key].notes if run.key in records else ():
             print_warning(f"{run_title(run)}: {note}")

@@ -11,7 +11,7 @@ from harness.config.expanded_table import Expansion
 from harness.config.sweep_file import sweep_names
 from harness.config.sweep_table import declared_names
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from harness.reporting.layouts.table_yaml import table_layout_ids
 
@@ -56,7 +56,9 @@ def _matching_ids(name: str, known: Sequence[str], noun: str) -> list[str]:
         full_names = [f"table{known_id}" for known_id in table_layout_ids()] + [
             f"figure{known_id}" for known_id in figure_ids()
         ]
-        raise ConfigError(unknown(name, known, noun, also=["tables", "figures", *full_names, *sweep_names()]))
+        raise ConfigError(
+            unknown_name_message(name, known, noun, also=["tables", "figures", *full_names, *sweep_names()])
+        )
     return parts
 
 
@@ -93,7 +95,7 @@ def filter_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> li
     kept: set[str] = set()
     for pattern in patterns:
         if not (matches := fnmatch.filter(known, pattern)):
-            raise ConfigError(f"--cell: {unknown(pattern, known, 'cell')}")
+            raise ConfigError(f"--cell: {unknown_name_message(pattern, known, 'cell')}")
         kept.update(matches)
     return [filtered for expansion in expansions if (filtered := _with_cells(expansion, kept)).cells]
 

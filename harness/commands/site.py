@@ -7,8 +7,8 @@ from argparse import ArgumentParser
 from harness.commands.output import print_line
 from harness.config.site_settings import VARIABLES, settings
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
-from harness.core.redaction import masked
+from harness.core.from_dict import unknown_name_message
+from harness.core.redaction import mask_secrets
 from harness.planning.site import read_site
 
 
@@ -24,12 +24,12 @@ def show_site(key: str | None) -> int:
     """
     site, settings_by_name = read_site(), settings()
     if key is not None and key not in VARIABLES:
-        raise ConfigError(unknown(key, VARIABLES, "setting"))
+        raise ConfigError(unknown_name_message(key, VARIABLES, "setting"))
     values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in VARIABLES}
     if key is not None:
         print_line(values[key])
         return 0
     for name, value in values.items():
         by = settings_by_name[name].by if name in settings_by_name else "default"
-        print_line(f"{name:13} {masked(value) or '-'}  ({by})")
+        print_line(f"{name:13} {mask_secrets(value) or '-'}  ({by})")
     return 0

@@ -14,14 +14,9 @@ from harness.commands.run import run
 from harness.commands.sweep_declaration import check_sweep, compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cells
-from harness.config.sweep_file import (
-    OPTIONS,
-    declaration,
-    read_sweep,
-    sweep_names,
-)
+from harness.config.sweep_file import OPTIONS, declaration, read_sweep, sweep_names
 from harness.config.sweep_table import varied
-from harness.core.atomic_write import write_for_user
+from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
 from harness.core.paths import shown
 
@@ -124,6 +119,6 @@ def _declare_from_options(options: SweepOptions) -> str | None:
     if options.write is None:
         return save_sweep(declared, document, options.profile)
     check_sweep(declared, document, options.profile)
-    write_for_user(options.write, declared.text().encode(), "name another file with --write")
+    write_user_file(options.write, declared.text().encode(), "name another file with --write")
     print_line(f"written: {shown(options.write)}; `harness sweep {shown(options.write)}` starts this sweep")
     return None

@@ -7,7 +7,7 @@ from argparse import ArgumentParser
 from harness.commands.output import print_line
 from harness.commands.planning import plan_all_tables
 from harness.commands.results import open_store, sync_to_mlflow
-from harness.core.redaction import masked
+from harness.core.redaction import mask_secrets
 from harness.planning.site import read_site
 
 
@@ -26,5 +26,5 @@ def sync_all(rebuild: bool, verify: bool) -> int:
     sent, known = sync_to_mlflow(store, site, plan_all_tables(site) if thorough else (), rebuild, verify)
     if sent and not thorough:  # only now find the tables of the runs, because planning all tables takes seconds
         sync_to_mlflow(store, site, plan_all_tables(site), keys=sorted(known))
-    print_line(f"{len(sent)} of {len(site.runs.keys())} runs sent to {masked(site.tracking_uri)}")
+    print_line(f"{len(sent)} of {len(site.runs.keys())} runs sent to {mask_secrets(site.tracking_uri)}")
     return 0

@@ -15,10 +15,10 @@ from harness.commands.arguments import positive_int
 from harness.commands.output import print_line
 from harness.commands.results import open_store
 from harness.core.errors import ConfigError
-from harness.core.redaction import masked
+from harness.core.redaction import mask_secrets
 from harness.planning.site import Site, read_site
-from harness.tracking.results import runs_page
-from harness.tracking.store import ARTIFACTS, StoreError
+from harness.tracking.results import mlflow_runs_url
+from harness.tracking.store import ARTIFACTS_FOLDER, TrackingError
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, because the web interface has no password
 
@@ -40,12 +40,14 @@ def ui(port: int) -> int:
         print_line("starting MLflow ...")
     try:
         experiment = open_store(site).experiment()
-    except StoreError as error:
+    except TrackingError as error:
         raise ConfigError(str(error), "`harness doctor` says how to fix this") from None
     if is_server:
-        print_line(f"MLflow shows the runs at {masked(runs_page(site.tracking_uri, experiment))}")
+        print_line(f"MLflow shows the runs at {mask_secrets(mlflow_runs_url(site.tracking_uri, experiment))}")
     else:
-        _serve(site, port, f"MLflow shows the runs at {runs_page(f'http://{HOST}:{port}', experiment)} until Ctrl-C")
+        _serve(
+            site, port, f"MLflow shows the runs at {mlflow_runs_url(f'http://{HOST}:{port}', experiment)} until Ctrl-C"
+        )
     return 0
 
 
@@ -65,7 +67,7 @@ def _serve(site: Site, port: int, ready: str) -> None:
     environment = {
         **os.environ,
         "MLFLOW_BACKEND_STORE_URI": site.tracking_uri,  # `ps` would show the password of a database in an argument
-        "MLFLOW_ARTIFACTS_DESTINATION": str(site.home / ARTIFACTS),
+        "MLFLOW_ARTIFACTS_DESTINATION": str(site.home / ARTIFACTS_FOLDER),
         "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
     }
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -81,7 +83,7 @@ def _serve(site: Site, port: int, ready: str) -> None:
             return
         log.seek(0)
         *_, reason = log.read().decode(errors="replace").splitlines() or ["no reason given"]
-        raise ConfigError(f"MLflow's web interface has ended: {masked(reason)}")
+        raise ConfigError(f"MLflow's web interface has ended: {mask_secrets(reason)}")
 
 
 def _is_listening(port: int) -> bool:

@@ -16,7 +16,7 @@ from harness.config.table_file import OF_EVALUATION, TableFile
 from harness.config.views import with_view, with_views
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.specs.base import Declaration
 from harness.specs.imported import Imported
 from harness.specs.kinds import EVALUATION_CONFIGS
@@ -175,7 +175,9 @@ def _evaluation(cell: _Declared, source: _Source) -> _Scaled:
     forms = EVALUATION_CONFIGS
     kind = next((name for name in forms if own.has("kind") and name == own.get("kind")), None)
     if kind is None:
-        problem = unknown(own.get("kind"), forms, "kind of evaluation") if own.has("kind") else "is missing"
+        problem = (
+            unknown_name_message(own.get("kind"), forms, "kind of evaluation") if own.has("kind") else "is missing"
+        )
         raise ConfigError(f"{own.where('kind')}: kind: {problem}")
     form = forms[kind]
     names = {one.name for one in fields(form)}  # type: ignore[arg-type]  # a dataclass

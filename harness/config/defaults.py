@@ -10,7 +10,7 @@ from typing import Any, get_type_hints
 from harness.config.layered_config import Layers
 from harness.config.site_settings import data_folder
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS, find_own
 
 
@@ -47,7 +47,7 @@ def complete(layers: Layers, added: Mapping[str, Any]) -> Layers:
         if isinstance(name, str) and name not in DATASETS:
             find_own(data_folder())
         if not isinstance(name, str) or name not in DATASETS:
-            problem = unknown(name, DATASETS, "dataset")
+            problem = unknown_name_message(name, DATASETS, "dataset")
             raise ConfigError(f"{layers.where('data.dataset')}: data.dataset: {problem}")
         for fact, value in DATASETS[name].identity().items():
             layers.add(f"data.{fact}", value)

@@ -15,7 +15,7 @@ from harness.config.sweep_table import read_declaration
 from harness.config.table_file import TableFile
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.specs.base import Run, Subject
 from harness.specs.run_key import run_key
 
@@ -58,7 +58,7 @@ def expanded(
     if cell is not None:
         known = [one.name for one in cells]
         if cell not in known:
-            raise ConfigError(f"table {table.table}: {unknown(cell, known, 'cell')}")
+            raise ConfigError(f"table {table.table}: {unknown_name_message(cell, known, 'cell')}")
         cells = [cells[known.index(cell)]]
     members = [member for one in cells for member in _members(one, chosen, source)]
     names = [one.name for one in cells]

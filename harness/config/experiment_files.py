@@ -7,7 +7,7 @@ from typing import Literal
 
 from harness.config.yaml_document import Document, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.core.paths import output_root, project_root, shown
 
 # the kinds of files in experiments/; each kind has its own folder, which is named like the kind
@@ -36,7 +36,7 @@ def named_file(kind: Kind, name: str, where: str | None = None) -> Document:
     folder = folder_of_kind(kind)
     path = folder / f"{name}.yaml"
     if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
-        raise ConfigError(f"{where or shown(folder)}: {unknown(name, names_of(kind), _ONE[kind])}")
+        raise ConfigError(f"{where or shown(folder)}: {unknown_name_message(name, names_of(kind), _ONE[kind])}")
     return read_yaml(path)
 
 

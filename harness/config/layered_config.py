@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from harness.config.yaml_document import Document
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, structure, unknown
+from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.specs.own_method import SETTINGS
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ class Layers:
             target = _child(target, name, key, where)
         if key.startswith(f"{SETTINGS}."):  # the type of a method's setting is the type of its default
             try:
-                value = structure(type(target), value, key)
+                value = from_dict(type(target), value, key)
             except StructureError as error:
                 raise ConfigError(f"{where}: {error}") from None
         self._data = _replaced(self._data, key.split("."), value)
@@ -88,7 +88,7 @@ class Layers:
 
     def build(self, cls: type[T], check: Callable[[T], None]) -> T:
         try:
-            built = structure(cls, self._data)
+            built = from_dict(cls, self._data)
             check(built)
             return built
         except StructureError as error:
@@ -105,5 +105,5 @@ def _child(target: Any, name: str, key: str, where: str) -> Any:
     if not isinstance(target, Mapping):
         raise ConfigError(f"{where}: {key}: the value {target!r} has no keys")
     if name not in target:
-        raise ConfigError(f"{where}: {key}: {unknown(name, target)}")
+        raise ConfigError(f"{where}: {key}: {unknown_name_message(name, target)}")
     return target[name]

@@ -15,7 +15,7 @@ from typing import Any, Literal
 
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, structure, unknown
+from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.specs.own_method import SETTINGS, Range, limits
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
@@ -190,7 +190,7 @@ def _check_ranges(function: ast.FunctionDef, needs: _Needs, settings: dict[str, 
     numbers, bounds = [name for name, default in settings.items() if type(default) in (int, float)], needs.bounds or {}
     for name in bounds:
         if name not in numbers:
-            raise _MistakeError(function, f"bounds: {unknown(name, numbers, 'numeric setting')}")
+            raise _MistakeError(function, f"bounds: {unknown_name_message(name, numbers, 'numeric setting')}")
     for allowed in (needs.loss_range, *bounds.values()):
         low, high = limits(allowed)
         if low > high or math.inf in allowed or -math.inf in allowed:
@@ -208,6 +208,6 @@ def _literal(node: ast.expr) -> Any:
 
 def _typed(cls: type, value: object, node: ast.AST, key: str) -> Any:
     try:
-        return structure(cls, value, key)
+        return from_dict(cls, value, key)
     except StructureError as error:
         raise _MistakeError(node, str(error)) from None

@@ -11,7 +11,7 @@ from harness.config.experiment_files import named_file, names_of, read_with_base
 from harness.config.layered_config import Layers
 from harness.config.yaml_document import Document, read_as
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS
 from harness.specs.kinds import EVALUATION_CONFIGS
 
@@ -95,7 +95,7 @@ def _parse_profile(document: Document) -> ProfileFile:
     sections = {kind: parsed.section(kind) for kind in kinds}
     for own, maps in parsed.own.items():
         if own not in (known := [*names_of("recipes"), *names_of("evaluations")]):
-            raise document.error(f"own.{own}", unknown(own, known, "recipe or evaluation"))
+            raise document.error(f"own.{own}", unknown_name_message(own, known, "recipe or evaluation"))
         sections[f"own.{own}"] = maps
     for section, maps in sections.items():
         for key, how in maps.items():

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from harness.config.sweep_file import sweep_folder
 from harness.core.errors import ConfigError
-from harness.core.from_dict import structure
+from harness.core.from_dict import from_dict
 from harness.core.paths import shown
 
 T = TypeVar("T")
@@ -36,7 +36,7 @@ def elapsed_hours(name: str, profile: str) -> float:
 
 def _state_of_search(path: Path, form: type[T]) -> T:
     try:
-        return structure(form, json.loads(path.read_bytes()))
+        return from_dict(form, json.loads(path.read_bytes()))
     except FileNotFoundError:
         return form()
     except ValueError as error:

@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from harness.config.yaml_document import Document, read_as, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.core.paths import output_root, project_root, shown
 
 VARIABLES = {
@@ -81,7 +81,7 @@ def _path(named: str) -> Path:
     path = folder / f"{named}.yaml"
     if not path.is_file():
         known = sorted(one.stem for one in folder.glob("*.yaml"))
-        raise ConfigError(f"HARNESS_SITE={named}: {shown(folder)}: {unknown(named, known, 'site')}")
+        raise ConfigError(f"HARNESS_SITE={named}: {shown(folder)}: {unknown_name_message(named, known, 'site')}")
     return path
 
 

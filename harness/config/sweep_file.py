@@ -14,7 +14,7 @@ from harness.config.search_space import Search
 from harness.config.site_settings import experiments_folder
 from harness.config.table_file import table_ids
 from harness.config.yaml_document import Document, read_as, read_yaml
-from harness.core.atomic_write import write_for_user
+from harness.core.atomic_write import write_user_file
 
 DECLARATION = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
 # the command-line option that corresponds to each key of a declaration
@@ -138,8 +138,8 @@ def write_sweep(sweep: SweepFile, methods: Iterable[Path]) -> None:
     """Write the declaration of a sweep, and copies of the files of its own methods, to the sweep's folder."""
     folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
     for path in methods:
-        write_for_user(folder / path.name, path.read_bytes(), remedy)
-    write_for_user(folder / DECLARATION, sweep.text().encode(), remedy)
+        write_user_file(folder / path.name, path.read_bytes(), remedy)
+    write_user_file(folder / DECLARATION, sweep.text().encode(), remedy)
 
 
 def method_files(sweep: SweepFile, document: Document) -> list[Path]:

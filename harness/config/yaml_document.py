@@ -12,7 +12,7 @@ import yaml
 
 from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import ConfigError, first_line
-from harness.core.from_dict import StructureError, structure
+from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import shown
 
 # the largest allowed file size in bytes, almost thirty times the size of the project's longest YAML file
@@ -155,6 +155,6 @@ T = TypeVar("T")
 def read_as(cls: type[T], document: Document) -> T:
     """Convert the content of a YAML file to a dataclass; errors name the file and line."""
     try:
-        return structure(cls, document.data)
+        return from_dict(cls, document.data)
     except StructureError as error:
         raise document.error(error.key, error.problem) from None

@@ -11,35 +11,35 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from harness.core.errors import ConfigError
-from harness.core.processes import process_exists, process_space
+from harness.core.processes import pid_namespace_id, process_exists
 
 DAY_SECONDS = 86_400.0
 
 
-def write_whole(path: Path, content: bytes) -> None:
+def write_atomically(path: Path, content: bytes) -> None:
     """Write a file atomically but without fsync, because its content can be generated again after a crash."""
-    with _in_place_of(path) as file:
+    with _open_replacement(path) as file:
         file.write(content)
 
 
-def write_for_user(path: Path, content: bytes, remedy: str) -> None:
+def write_user_file(path: Path, content: bytes, remedy: str) -> None:
     """Write a file whose place the user has chosen; raise ConfigError with `remedy` if this is impossible."""
     try:
-        write_whole(path, content)
+        write_atomically(path, content)
     except OSError as error:
         raise ConfigError(f"{path} cannot be written ({error.strerror})", remedy) from None
 
 
 def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:
     """Write a file atomically by calling `write(file)`; fsync the file and its folder before returning."""
-    with _in_place_of(path) as file:
+    with _open_replacement(path) as file:
         write(file)
         file.flush()
         os.fsync(file.fileno())
-    sync_folder(path.parent)
+    fsync_folder(path.parent)
 
 
-def sync_folder(folder: Path) -> None:
+def fsync_folder(folder: Path) -> None:
     """Write the list of a folder's files to disk (fsync), so that new and renamed files survive a crash."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
@@ -53,9 +53,9 @@ def write_json(path: Path, value: Any) -> None:
     write_durably(path, lambda file: file.write(json.dumps(value, indent=1, sort_keys=True).encode()))
 
 
-def create_json(path: Path, value: Any) -> bool:
+def create_json_once(path: Path, value: Any) -> bool:
     """Write a value to a new JSON file atomically and fsync it; if the file exists, change nothing and return False."""
-    whole = passing(path)
+    whole = temporary_path(path)
     try:
         write_json(whole, value)
         return link_once(whole, path)
@@ -73,16 +73,16 @@ def link_once(file: Path, name: Path) -> bool:
     except FileExistsError:
         # if the answer of an NFS server is lost, the request is repeated, and fails because the name exists already
         return name.samefile(file)
-    sync_folder(name.parent)
+    fsync_folder(name.parent)
     return True
 
 
-def passing(path: Path) -> Path:
-    """Return the name of a temporary file beside `path`; `left_behind` finds the file if this process is killed."""
-    return path.with_name(f".{path.name}.{process_space()}.{os.getpid()}")
+def temporary_path(path: Path) -> Path:
+    """Return the name of a temporary file beside `path`; `stale_temporary_files` finds the file if this process is killed."""
+    return path.with_name(f".{path.name}.{pid_namespace_id()}.{os.getpid()}")
 
 
-def left_behind(folder: Path) -> Iterator[Path]:
+def stale_temporary_files(folder: Path) -> Iterator[Path]:
     """Yield temporary files that killed processes have left.
 
     Temporary files of other machines are included only if they are older than a day.
@@ -91,17 +91,17 @@ def left_behind(folder: Path) -> Iterator[Path]:
         name, _, pid = path.name.rpartition(".")
         if not pid.isdigit():
             continue
-        here = name.endswith(f".{process_space()}")
+        here = name.endswith(f".{pid_namespace_id()}")
         with suppress(FileNotFoundError):  # raised if the writer of the temporary file has just renamed it
             if not process_exists(int(pid)) if here else time.time() - path.stat().st_mtime > DAY_SECONDS:
                 yield path
 
 
 @contextmanager
-def _in_place_of(path: Path) -> Iterator[BinaryIO]:
+def _open_replacement(path: Path) -> Iterator[BinaryIO]:
     """Open a temporary file in the folder of `path`, and rename it to `path` once it is complete."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = passing(path)
+    temporary = temporary_path(path)
     try:
         with temporary.open("wb") as file:
             yield file

@@ -7,7 +7,7 @@ from typing import Literal
 
 from harness.core.errors import UserError
 
-State = Literal["ok", "warn", "fail"]
+CheckState = Literal["ok", "warn", "fail"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -19,24 +19,24 @@ class CheckResult:
     """
 
     name: str
-    state: State
+    state: CheckState
     found: str
     remedy: str = ""
     node: str = ""
 
 
-def ok(name: str, found: str) -> CheckResult:
+def ok_result(name: str, found: str) -> CheckResult:
     return CheckResult(name=name, state="ok", found=found)
 
 
-def warn(name: str, found: str, remedy: str) -> CheckResult:
+def warn_result(name: str, found: str, remedy: str) -> CheckResult:
     return CheckResult(name=name, state="warn", found=found, remedy=remedy)
 
 
-def fail(name: str, found: str, remedy: str) -> CheckResult:
+def fail_result(name: str, found: str, remedy: str) -> CheckResult:
     return CheckResult(name=name, state="fail", found=found, remedy=remedy)
 
 
-def failed(name: str, error: UserError, remedy: str) -> CheckResult:
+def error_result(name: str, error: UserError, remedy: str) -> CheckResult:
     """Return the result of a check that raised `error`; `remedy` is used if the error does not contain a remedy."""
-    return fail(name, error.problem, error.remedy or remedy)
+    return fail_result(name, error.problem, error.remedy or remedy)

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from harness.core.errors import first_line
 
-ALIGNED = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
+ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
 
 
@@ -23,21 +23,21 @@ def is_accelerator(device: torch.device) -> bool:
     return device.type != "cpu"
 
 
-def compiles_kernels(device: torch.device) -> bool:
+def can_compile_kernels(device: torch.device) -> bool:
     """Return whether torch.compile can create Triton kernels for the device."""
-    return device.type == "cuda" and missing_compiler(device) is None
+    return device.type == "cuda" and compiler_warning(device) is None
 
 
 @functools.cache
-def missing_compiler(device: torch.device) -> str | None:
+def compiler_warning(device: torch.device) -> str | None:
     """Return why GPU kernels cannot be compiled, and what to do; None if they can, or if the device is not a GPU."""
-    problem = compile_problem(device) if device.type == "cuda" else None
+    problem = find_compile_error(device) if device.type == "cuda" else None
     if problem is None:
         return None
     return f"{platform.node()}: GPU kernels cannot be compiled ({problem}), so runs are slower; {COMPILER_REMEDY}"
 
 
-def compile_problem(device: torch.device) -> str | None:
+def find_compile_error(device: torch.device) -> str | None:
     """Compile a kernel for the device and run it; return the reason if this fails, and None otherwise."""
     try:
         torch.compile(torch.neg)(torch.ones(2, device=device))
@@ -46,7 +46,7 @@ def compile_problem(device: torch.device) -> str | None:
     return None
 
 
-def computes_bfloat16(device: torch.device) -> bool:
+def supports_bfloat16(device: torch.device) -> bool:
     """Return whether the device computes in bfloat16 itself; emulating bfloat16 would be slower than float32."""
     return device.type != "cuda" or torch.cuda.get_device_capability(device) >= (8, 0)
 
@@ -56,12 +56,14 @@ def has_streams(device: torch.device) -> bool:
     return device.type == "cuda"
 
 
-def copied_together(arrays: Mapping[str, NDArray[Any]], device: torch.device) -> dict[str, Tensor]:
+def copy_arrays_to_device(arrays: Mapping[str, NDArray[Any]], device: torch.device) -> dict[str, Tensor]:
     """Return arrays as tensors on a device, copied in a single transfer that does not block the host."""
     if device.type == "cpu":
         return {name: torch.from_numpy(array) for name, array in arrays.items()}
-    starts = np.cumsum([0, *(-(-array.nbytes // ALIGNED) * ALIGNED for array in arrays.values())]).tolist()
-    packed = host_memory((starts[-1],), torch.uint8)
+    starts = np.cumsum(
+        [0, *(-(-array.nbytes // ALIGNMENT_BYTES) * ALIGNMENT_BYTES for array in arrays.values())]
+    ).tolist()
+    packed = allocate_host_tensor((starts[-1],), torch.uint8)
     places = [(start, start + array.nbytes) for start, array in zip(starts, arrays.values(), strict=False)]
     for (start, stop), array in zip(places, arrays.values(), strict=True):
         packed.numpy()[start:stop] = np.ascontiguousarray(array).reshape(-1).view(np.uint8)
@@ -72,7 +74,7 @@ def copied_together(arrays: Mapping[str, NDArray[Any]], device: torch.device) ->
     }
 
 
-def host_memory(shape: tuple[int, ...], dtype: torch.dtype) -> Tensor:
+def allocate_host_tensor(shape: tuple[int, ...], dtype: torch.dtype) -> Tensor:
     """Allocate CPU memory for data that an accelerator will copy.
 
     If there is an accelerator, the memory is page-locked, so that the accelerator can copy from it while the CPU
@@ -86,13 +88,13 @@ def can_pin_memory() -> bool:
     return torch.cuda.is_available()
 
 
-def peak_bytes() -> int | None:
-    """Return the peak GPU memory of this process since the last call of `forget_peak`, in bytes; None without a GPU."""
+def peak_memory_bytes() -> int | None:
+    """Return the peak GPU memory of this process since the last call of `reset_peak_memory`, in bytes; None without a GPU."""
     return torch.cuda.max_memory_allocated() if _on_cuda() else None
 
 
-def forget_peak() -> None:
-    """Restart the measurement of the peak memory, which `peak_bytes` returns."""
+def reset_peak_memory() -> None:
+    """Restart the measurement of the peak memory, which `peak_memory_bytes` returns."""
     if _on_cuda():
         torch.cuda.reset_peak_memory_stats()
 

@@ -28,14 +28,14 @@ class StructureError(ValueError):
         self.problem = problem
 
 
-def structure(cls: type[T], data: object, key: str = "") -> T:
+def from_dict(cls: type[T], data: object, key: str = "") -> T:
     """Convert `data` to the dataclass `cls`; `key` is the dotted path of `data` in its file, for error messages."""
     hint: Any = cls
     value: T = _converter(hint)(data, key)
     return value
 
 
-def unknown(name: object, known: Iterable[object], what: str = "key", also: Iterable[str] = ()) -> str:
+def unknown_name_message(name: object, known: Iterable[object], what: str = "key", also: Iterable[str] = ()) -> str:
     """Return an error message for an unknown name.
 
     The message suggests the most similar name in `known` or `also`. If no name is similar, the message lists all names
@@ -53,7 +53,7 @@ def _hints(cls: type) -> dict[str, Any]:
 
 
 @functools.cache
-def _declared(cls: type) -> dict[str, tuple[_Convert, bool]]:
+def _field_converters(cls: type) -> dict[str, tuple[_Convert, bool]]:
     """Return how every field of a dataclass is converted, and whether the field may be left out."""
     optional = {one.name for one in fields(cls) if one.default is not MISSING or one.default_factory is not MISSING}
     return {one.name: (_converter(_hints(cls)[one.name]), one.name in optional) for one in fields(cls)}
@@ -61,12 +61,12 @@ def _declared(cls: type) -> dict[str, tuple[_Convert, bool]]:
 
 def _dataclass(cls: Any, data: object, key: str) -> Any:
     if not isinstance(data, Mapping):
-        raise StructureError(key, f"must be a mapping, not {_shown(data)}")
-    declared = _declared(cls)
+        raise StructureError(key, f"must be a mapping, not {_describe_value(data)}")
+    declared = _field_converters(cls)
     prefix = f"{key}." if key else ""
     for name in data:
         if name not in declared:
-            raise StructureError(f"{prefix}{name}", unknown(name, declared))
+            raise StructureError(f"{prefix}{name}", unknown_name_message(name, declared))
     values = {}
     for name, (convert, optional) in declared.items():
         if name in data:
@@ -78,7 +78,7 @@ def _dataclass(cls: Any, data: object, key: str) -> Any:
 
 def _tuple(of: tuple[Any, ...], data: object, key: str) -> tuple[Any, ...]:
     if not isinstance(data, list | tuple):
-        raise StructureError(key, f"must be a list, not {_shown(data)}")
+        raise StructureError(key, f"must be a list, not {_describe_value(data)}")
     if of[-1] is Ellipsis:
         convert = _converter(of[0])
         return tuple(convert(item, f"{key}[{i}]") for i, item in enumerate(data))
@@ -89,7 +89,7 @@ def _tuple(of: tuple[Any, ...], data: object, key: str) -> tuple[Any, ...]:
 
 def _mapping(of: tuple[Any, ...], data: object, key: str) -> dict[Any, Any]:
     if not isinstance(data, Mapping):
-        raise StructureError(key, f"must be a mapping, not {_shown(data)}")
+        raise StructureError(key, f"must be a mapping, not {_describe_value(data)}")
     of_key, of_value = map(_converter, of)
     return {of_key(k, key): of_value(v, f"{key}.{k}") for k, v in data.items()}
 
@@ -105,12 +105,14 @@ def _union(options: tuple[Any, ...], data: object, key: str) -> Any:
             return _converter(option)(data, key)
         except StructureError:
             continue
-    raise StructureError(key, f"{_shown(data)} is none of {', '.join(getattr(o, '__name__', str(o)) for o in rest)}")
+    raise StructureError(
+        key, f"{_describe_value(data)} is none of {', '.join(getattr(o, '__name__', str(o)) for o in rest)}"
+    )
 
 
 def _literal(options: tuple[Any, ...], data: object, key: str) -> object:
     if data not in options or isinstance(data, bool):
-        raise StructureError(key, f"must be one of {', '.join(map(str, options))}, not {_shown(data)}")
+        raise StructureError(key, f"must be one of {', '.join(map(str, options))}, not {_describe_value(data)}")
     return data
 
 
@@ -139,15 +141,15 @@ def _scalar(hint: Any, data: object, key: str) -> Any:
     if hint is float:
         if isinstance(data, int | float) and not isinstance(data, bool):
             return float(data)
-        raise StructureError(key, f"must be a number, not {_shown(data)}{_number_hint(data)}")
+        raise StructureError(key, f"must be a number, not {_describe_value(data)}{_number_hint(data)}")
     if hint is int:
         if isinstance(data, int) and not isinstance(data, bool):
             return data
-        raise StructureError(key, f"must be a whole number, not {_shown(data)}{_number_hint(data)}")
+        raise StructureError(key, f"must be a whole number, not {_describe_value(data)}{_number_hint(data)}")
     if isinstance(data, hint):
         return data
     names = {bool: "true or false", str: "text"}
-    raise StructureError(key, f"must be {names.get(hint, hint)}, not {_shown(data)}")
+    raise StructureError(key, f"must be {names.get(hint, hint)}, not {_describe_value(data)}")
 
 
 def _number_hint(data: object) -> str:
@@ -158,17 +160,17 @@ def _number_hint(data: object) -> str:
         return ""
     if not math.isfinite(number):
         return ""
-    written = str(int(number)) if number.is_integer() and abs(number) < 1e15 else yaml_number(number)
+    written = str(int(number)) if number.is_integer() and abs(number) < 1e15 else format_yaml_number(number)
     return f"; YAML reads {data} as text here, write {written}{' without quotes' if written == data else ''}"
 
 
-def yaml_number(number: float) -> str:
+def format_yaml_number(number: float) -> str:
     """Format a finite float so that YAML 1.1 reads it as the same number."""
     mantissa, e, exponent = repr(number).partition("e")
     return f"{mantissa}.0e{exponent}" if e and "." not in mantissa else mantissa + e + exponent
 
 
-def _shown(data: object) -> str:
+def _describe_value(data: object) -> str:
     if data is None:
         return "empty"
     return f"the text '{data}'" if isinstance(data, str) else f"{data!r}"

@@ -26,11 +26,11 @@ from harness.core.errors import UserError
 Result = TypeVar("Result")
 
 # to read a file, a process may allocate GROWTH times the size of the file, plus ROOM bytes
-GROWTH, ROOM = 20, 500_000_000
-ENDING_SECONDS = 10.0  # how long the child process may take to clean up after Ctrl-C
+BYTES_PER_FILE_BYTE, BASE_LIMIT_BYTES = 20, 500_000_000
+EXIT_TIMEOUT_SECONDS = 10.0  # how long the child process may take to clean up after Ctrl-C
 
 
-def room_for(path: Path) -> int:
+def memory_limit_for(path: Path) -> int:
     """Return how many bytes of memory a process may allocate to read a file, or all files of a folder.
 
     The limit depends on the total size of all files in the folder whose names begin with the stem of `path`, because a
@@ -38,23 +38,25 @@ def room_for(path: Path) -> int:
     """
     folder, name = (path, "") if path.is_dir() else (path.parent, path.stem)
     with suppress(OSError):  # an OSError is ignored here, because reading the file will raise it again
-        return ROOM + GROWTH * sum(one.stat().st_size for one in folder.iterdir() if one.name.startswith(name))
-    return ROOM
+        return BASE_LIMIT_BYTES + BYTES_PER_FILE_BYTE * sum(
+            one.stat().st_size for one in folder.iterdir() if one.name.startswith(name)
+        )
+    return BASE_LIMIT_BYTES
 
 
-def run_limited(
-    work: Callable[..., Result], *arguments: Any, room: int, files: object, preload: str = __name__
+def run_with_memory_limit(
+    work: Callable[..., Result], *arguments: Any, limit_bytes: int, files: object, preload: str = __name__
 ) -> Result:
-    """Return `work(*arguments)`, computed in a child process that may allocate `room` bytes.
+    """Return `work(*arguments)`, computed in a child process that may allocate `limit_bytes` bytes.
 
     The limit does not include the memory of the module that defines `work` and of the module `preload`, which are
     imported before `work` starts. The function and its arguments must be picklable. Text that `work` prints appears as
-    usual, and an error that `work` raises is raised by `run_limited` too. Raises UserError with the name of `files` if
+    usual, and an error that `work` raises is raised by `run_with_memory_limit` too. Raises UserError with the name of `files` if
     the memory is not enough, or if the child process crashes.
     """
     spawn = get_context("spawn")
     answer, end = spawn.Pipe(duplex=False)
-    child = spawn.Process(target=_run, args=(end, room, preload, sys.stdout.errors, work, arguments))
+    child = spawn.Process(target=_run_in_child, args=(end, limit_bytes, preload, sys.stdout.errors, work, arguments))
     child.daemon = True  # when this process exits, it terminates the child process
     child.start()
     end.close()
@@ -65,24 +67,29 @@ def run_limited(
         child.join()
         result, error = None, MemoryError(f"exit code {child.exitcode}")
     finally:
-        child.join(ENDING_SECONDS)
+        child.join(EXIT_TIMEOUT_SECONDS)
     if isinstance(error, MemoryError):
-        problem = f"{files} cannot be read within {room / 1e6:.0f} MB of memory, the limit for it"
+        problem = f"{files} cannot be read within {limit_bytes / 1e6:.0f} MB of memory, the limit for it"
         raise UserError(f"{problem} ({error})" if str(error) else problem, "get the original again from its owner")
     if error is not None:
         raise error
     return result  # type: ignore[no-any-return]  # objects from a pipe have no static type
 
 
-def _run(
-    end: Connection, room: int, preload: str, errors: str | None, work: Callable[..., Any], arguments: tuple[Any, ...]
+def _run_in_child(
+    end: Connection,
+    limit_bytes: int,
+    preload: str,
+    errors: str | None,
+    work: Callable[..., Any],
+    arguments: tuple[Any, ...],
 ) -> None:
     """Send the result of `work` and None to the parent process; if `work` raises an error, send None and the error."""
     threading.Thread(target=_end_with_parent, daemon=True).start()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors=errors)
     importlib.import_module(preload)
-    limit_data(room)
+    limit_memory(limit_bytes)
     try:
         end.send((work(*arguments), None))
     except BaseException as error:
@@ -98,9 +105,9 @@ def _end_with_parent() -> None:
     os._exit(1)
 
 
-def limit_data(room: int) -> None:
-    """Let this process allocate `room` bytes more than it uses now; further allocations then raise MemoryError."""
+def limit_memory(limit_bytes: int) -> None:
+    """Let this process allocate `limit_bytes` bytes more than it uses now; further allocations then raise MemoryError."""
     pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[5])
     _, most = resource.getrlimit(resource.RLIMIT_DATA)
-    limit = pages * resource.getpagesize() + room
+    limit = pages * resource.getpagesize() + limit_bytes
     resource.setrlimit(resource.RLIMIT_DATA, (limit if most == resource.RLIM_INFINITY else min(limit, most), most))

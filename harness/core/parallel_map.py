@@ -13,10 +13,10 @@ Result = TypeVar("Result")
 
 # number of results that are computed in advance for each thread, so that other threads continue while one processes a
 # large image
-AHEAD = 8
+PREFETCH_PER_THREAD = 8
 
 
-def cores() -> int:
+def usable_cores() -> int:
     """Return the number of CPU cores that this process may use."""
     if hasattr(os, "sched_getaffinity"):  # macOS lacks sched_getaffinity
         return len(os.sched_getaffinity(0))
@@ -25,12 +25,12 @@ def cores() -> int:
 
 def parallel_map(work: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
     """Apply `work` to each item, with one thread for each core, and yield the results in the order of the items."""
-    threads = cores()
+    threads = usable_cores()
     with ThreadPoolExecutor(threads, thread_name_prefix="images") as pool:
-        yield from in_order(pool, work, items, AHEAD * threads)
+        yield from map_in_order(pool, work, items, PREFETCH_PER_THREAD * threads)
 
 
-def in_order(
+def map_in_order(
     pool: ThreadPoolExecutor, work: Callable[[Item], Result], items: Iterable[Item], ahead: int
 ) -> Iterator[Result]:
     """Yield `work(item)` for each item, in order; threads of the pool compute up to `ahead` results in advance."""

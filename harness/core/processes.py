@@ -10,7 +10,7 @@ from pathlib import Path
 
 
 @cache
-def process_space() -> str:
+def pid_namespace_id() -> str:
     """Return an identifier that is the same for two processes only if each can see the other's process ID.
 
     The identifier consists of the machine's boot ID and the number of the PID namespace. Without /proc, the identifier

@@ -12,12 +12,12 @@ _QUERY = re.compile(r"\?\S*")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
-def masked(text: object) -> str:
+def mask_secrets(text: object) -> str:
     """Return `text` with the user, password and query of every address in it replaced by `***`."""
     return _ADDRESS.sub(lambda found: _QUERY.sub(f"?{_HIDDEN}", _USER.sub(f"{_HIDDEN}@", found[0])), str(text))
 
 
-def one_line(text: object) -> str:
+def escape_controls(text: object) -> str:
     """Return `text` with line breaks and other control characters escaped, as `\\n` and `\\x1b`.
 
     Unescaped text from files of unknown origin could add false lines to the output, or send commands to the terminal.

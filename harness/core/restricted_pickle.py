@@ -21,8 +21,8 @@ from typing import Any
 import numpy as np
 
 # largest allowed number of pickle operations; the longest known file, a checkpoint, needs a tenth of this number
-STEPS = 1_000_000
-FIELDS = 16  # largest allowed number of fields in a named tuple
+MAX_OPERATIONS = 1_000_000
+MAX_TUPLE_FIELDS = 16  # largest allowed number of fields in a named tuple
 
 _PUSHED = re.compile(r"(BIN)?INT[12]?|LONG[14]?|(BIN)?FLOAT|(SHORT_)?(BIN)?(STRING|BYTES|UNICODE)8?")
 _CONSTANTS = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
@@ -36,12 +36,12 @@ class PickleError(ValueError):
     """Raised when a pickle cannot be read. The caller puts the file's name before the message."""
 
 
-class RefusedError(PickleError):
+class ForbiddenPickleError(PickleError):
     """Raised when a pickle uses a name or an operation that plain data does not need."""
 
 
 @dataclass
-class Budget:
+class ByteBudget:
     """The number of bytes that the arrays and byte strings of a pickle may still take up in memory.
 
     Without a limit, a small file could fill the memory.
@@ -56,18 +56,18 @@ class Budget:
 
 
 @dataclass(frozen=True)
-class Named:
+class Substitute:
     """Replaces a class or function that a pickle names; the reader calls `make(budget, ...)` instead."""
 
     make: Callable[..., Any]
 
 
-class Array:
+class LazyArray:
     """Replaces numpy.ndarray while a pickle is read, and converts the raw bytes to numbers only on request."""
 
     state: Any = None
 
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: ByteBudget) -> None:
         self._budget = budget
 
     def numpy(self, kinds: str) -> np.ndarray:
@@ -80,22 +80,22 @@ class Array:
         _, shape, kind, columns_first, data = self.state
         if isinstance(data, str):  # pickles written by Python 2 store bytes as text
             data = data.encode("latin1")
-        if not (isinstance(kind, _Kind) and re.fullmatch(kinds, kind.code) and isinstance(data, bytes)):
+        if not (isinstance(kind, _Dtype) and re.fullmatch(kinds, kind.code) and isinstance(data, bytes)):
             raise ValueError("an array has the wrong type or no data")
         self._budget.spend(len(data))
         return np.frombuffer(data, kind.order + kind.code).reshape(shape, order="F" if columns_first else "C")
 
 
-class _Kind:
+class _Dtype:
     """Replaces numpy.dtype while a pickle is read."""
 
     order = "<"
 
-    def __init__(self, _budget: Budget, code: Any, *_: Any) -> None:
+    def __init__(self, _budget: ByteBudget, code: Any, *_: Any) -> None:
         self.code = str(code)
 
 
-def _encoded(budget: Budget, text: str, encoding: str) -> bytes:
+def _encode_latin1(budget: ByteBudget, text: str, encoding: str) -> bytes:
     """Convert text to bytes, in place of the function _codecs.encode, which pickles of protocol 2 call."""
     if encoding != "latin1":
         raise PickleError(f"has bytes encoded as {encoding}")
@@ -103,23 +103,23 @@ def _encoded(budget: Budget, text: str, encoding: str) -> bytes:
     return text.encode("latin1")
 
 
-ARRAYS = {
-    "_codecs.encode": Named(_encoded),
-    "numpy.ndarray": Named(Array),
-    "numpy.dtype": Named(_Kind),
-    "numpy.core.multiarray._reconstruct": Named(lambda budget, *_: Array(budget)),
-    "numpy._core.multiarray._reconstruct": Named(lambda budget, *_: Array(budget)),
+NUMPY_SUBSTITUTES = {
+    "_codecs.encode": Substitute(_encode_latin1),
+    "numpy.ndarray": Substitute(LazyArray),
+    "numpy.dtype": Substitute(_Dtype),
+    "numpy.core.multiarray._reconstruct": Substitute(lambda budget, *_: LazyArray(budget)),
+    "numpy._core.multiarray._reconstruct": Substitute(lambda budget, *_: LazyArray(budget)),
 }
 
 
-def read_pickle(path: Path, admitted: Mapping[str, Named]) -> Any:
+def read_pickle(path: Path, admitted: Mapping[str, Substitute]) -> Any:
     """Return the content of a pickle: plain values, lists, tuples, dictionaries, arrays, and `admitted` objects.
 
     Raises PickleError if the pickle contains anything else.
     """
     try:
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            return _Reader(admitted, Budget(2 * len(content))).read(content)
+            return _Reader(admitted, ByteBudget(2 * len(content))).read(content)
     except PickleError:
         raise
     except _BROKEN as error:
@@ -132,7 +132,7 @@ class _Reader:
     `_marks` holds the stacks of the outer objects while a nested object is built.
     """
 
-    def __init__(self, admitted: Mapping[str, Named], budget: Budget) -> None:
+    def __init__(self, admitted: Mapping[str, Substitute], budget: ByteBudget) -> None:
         self._admitted = admitted
         self._budget = budget
         self._stack: list[Any] = []
@@ -142,8 +142,8 @@ class _Reader:
     def read(self, content: mmap.mmap) -> Any:
         steps = pickletools.genops(content)  # type: ignore[arg-type]  # mmap has the methods that genops calls
         for step, (opcode, argument, _) in enumerate(steps):
-            if step > STEPS:
-                raise PickleError(f"has more than {STEPS} pickle operations")
+            if step > MAX_OPERATIONS:
+                raise PickleError(f"has more than {MAX_OPERATIONS} pickle operations")
             if opcode.name == "STOP":
                 return self._stack.pop()
             self._step(opcode.name, argument)
@@ -186,25 +186,25 @@ class _Reader:
                 self._stack.append(self._named(".".join(self._popped(2))))
             case "REDUCE" | "NEWOBJ":
                 arguments = self._popped(1)[0]
-                named = self._last(Named)
+                named = self._last(Substitute)
                 self._stack[-1] = named.make(self._budget, *arguments)
             case "BUILD":
                 self._build(self._popped(1)[0])
             case _:
-                raise RefusedError(f"uses the pickle operation {name}")
+                raise ForbiddenPickleError(f"uses the pickle operation {name}")
 
     def _build(self, state: Any) -> None:
         made = self._stack[-1]
-        if isinstance(made, Array):
+        if isinstance(made, LazyArray):
             made.state = state
-        elif isinstance(made, _Kind):
+        elif isinstance(made, _Dtype):
             made.order = ">" if state[1] == ">" else "<"
         else:
-            raise RefusedError(f"sets the state of {type(made).__name__}")
+            raise ForbiddenPickleError(f"sets the state of {type(made).__name__}")
 
-    def _named(self, name: str) -> Named:
+    def _named(self, name: str) -> Substitute:
         if name not in self._admitted:
-            raise RefusedError(f"asks for {name}")
+            raise ForbiddenPickleError(f"asks for {name}")
         return self._admitted[name]
 
     def _last(self, kind: type) -> Any:
@@ -231,8 +231,8 @@ def _dictionary(items: list[Any]) -> dict[Any, Any]:
     return dict(zip(names, values, strict=True))
 
 
-def named_tuple(fields: Any) -> Named:
+def named_tuple_substitute(fields: Any) -> Substitute:
     """Return a replacement for a named-tuple class; it creates dictionaries instead of named tuples."""
-    if len(fields) > FIELDS:
+    if len(fields) > MAX_TUPLE_FIELDS:
         raise PickleError(f"has a named tuple with {len(fields)} fields")
-    return Named(lambda _budget, *values: dict(zip(fields, values, strict=True)))
+    return Substitute(lambda _budget, *values: dict(zip(fields, values, strict=True)))

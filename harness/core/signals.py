@@ -19,19 +19,21 @@ from pathlib import Path
 from types import FrameType
 from typing import Self
 
-from harness.core.redaction import one_line
+from harness.core.redaction import escape_controls
 
-SIGNALS = (signal.SIGTERM, signal.SIGINT)
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # seconds until a process must have ended; SLURM and others often allow 30 s, and ending Python takes a part of them
-PATIENCE_SECONDS = 25.0
+GRACE_SECONDS = 25.0
 # A second signal within this many seconds is a duplicate. `timeout` signals a process and then its whole group, and
 # some schedulers repeat SIGTERM after a second.
-ECHO_SECONDS = 2.0
-FAILED = 128  # the exit code of a process that was ended by a signal is this number plus the number of the signal
+DUPLICATE_SIGNAL_SECONDS = 2.0
+SIGNAL_EXIT_BASE = (
+    128  # the exit code of a process that was ended by a signal is this number plus the number of the signal
+)
 
 
 class StopSignal:
-    """Turns the first SIGTERM or SIGINT inside a `with` block into a request to stop; `given` then returns True.
+    """Turns the first SIGTERM or SIGINT inside a `with` block into a request to stop; `is_requested` then returns True.
 
     If a second signal arrives, or if the process has not ended after PATIENCE_SECONDS, the process is ended
     immediately, and only the progress since the last checkpoint is lost. A separate thread reads the signals, because
@@ -45,7 +47,7 @@ class StopSignal:
     def __enter__(self) -> Self:
         self._ear, self._mouth = os.pipe()
         os.set_blocking(self._mouth, False)
-        self._handlers = {number: signal.signal(number, _heard_elsewhere) for number in SIGNALS}
+        self._handlers = {number: signal.signal(number, _ignore_signal) for number in STOP_SIGNALS}
         self._wakeup = signal.set_wakeup_fd(self._mouth)
         self._thread = threading.Thread(target=self._listen, name="notice", daemon=True)
         self._thread.start()
@@ -59,27 +61,29 @@ class StopSignal:
         self._thread.join()
         os.close(self._ear)
 
-    def given(self) -> bool:
+    def is_requested(self) -> bool:
         """Return whether a stop was requested."""
         return self.signal > 0
 
     @property
     def exit_code(self) -> int:
         """Return the exit code for a process that ended because of the signal."""
-        return FAILED + self.signal
+        return SIGNAL_EXIT_BASE + self.signal
 
     def _listen(self) -> None:
         self.signal = self._next(None) or 0
         if not self.signal:
             return
-        say(f"stop requested: stopping after this update, within {PATIENCE_SECONDS:g} s; a second signal stops at once")
+        print_notice(
+            f"stop requested: stopping after this update, within {GRACE_SECONDS:g} s; a second signal stops at once"
+        )
         self._pass_over_echo()
-        if self._next(PATIENCE_SECONDS - ECHO_SECONDS) != 0:
-            say("stopped at once; the same command resumes from the last checkpoint")
+        if self._next(GRACE_SECONDS - DUPLICATE_SIGNAL_SECONDS) != 0:
+            print_notice("stopped at once; the same command resumes from the last checkpoint")
             os._exit(self.exit_code)
 
     def _pass_over_echo(self) -> None:
-        time.sleep(ECHO_SECONDS)
+        time.sleep(DUPLICATE_SIGNAL_SECONDS)
         while select.select([self._ear], [], [], 0)[0] and os.read(self._ear, 1):
             pass
 
@@ -90,22 +94,25 @@ class StopSignal:
         """
         while select.select([self._ear], [], [], seconds)[0]:
             number = int.from_bytes(os.read(self._ear, 1))
-            if number in (0, *SIGNALS):  # the pipe contains the number of every signal for which Python has a handler
+            if number in (
+                0,
+                *STOP_SIGNALS,
+            ):  # the pipe contains the number of every signal for which Python has a handler
                 return number
         return None
 
 
-def say(line: str) -> None:
+def print_notice(line: str) -> None:
     """Print a line to stderr, because stdout is for results."""
     with suppress(BrokenPipeError):  # Ctrl-C also ends a `tee` that reads the output
-        print(f"harness: {one_line(line)}", file=sys.stderr, flush=True)
+        print(f"harness: {escape_controls(line)}", file=sys.stderr, flush=True)
 
 
-def _heard_elsewhere(_number: int, _frame: FrameType | None) -> None:
+def _ignore_signal(_number: int, _frame: FrameType | None) -> None:
     """Do nothing, because a thread reads the number of the signal from a pipe."""
 
 
-KEPT = "finished runs are kept, and the same command resumes the others"
+RESUME_HINT = "finished runs are kept, and the same command resumes the others"
 
 
 class StoppedBySignal(KeyboardInterrupt):  # Tune would treat an ordinary Exception as an error in Tune itself
@@ -130,7 +137,7 @@ class DriverShutdown:
         self._asked, self._since = 0, 0.0
 
     def __enter__(self) -> DriverShutdown:
-        self._before = {number: signal.getsignal(number) for number in (*SIGNALS, signal.SIGALRM)}
+        self._before = {number: signal.getsignal(number) for number in (*STOP_SIGNALS, signal.SIGALRM)}
         self._listen()
         return self
 
@@ -151,28 +158,28 @@ class DriverShutdown:
         def request_end() -> None:
             close()
             stop.touch()
-            say(f"stopping: runs save their progress, within {PATIENCE_SECONDS:g} s; a second signal stops at once")
+            say(f"stopping: runs save their progress, within {GRACE_SECONDS:g} s; a second signal stops at once")
 
         self._ask = request_end
         self._listen()  # Ray has replaced the handler of SIGTERM when it started
 
-    def check(self) -> None:
+    def raise_if_stopped(self) -> None:
         """Raise StoppedBySignal if the sweep was asked to end; by then, the runs have saved their progress."""
         if self._asked:
             raise StoppedBySignal(self._asked)
 
     def _listen(self) -> None:
-        for number in SIGNALS:
+        for number in STOP_SIGNALS:
             signal.signal(number, self._hear)
         signal.signal(signal.SIGALRM, self._overdue)
 
     def _hear(self, number: int, _frame: FrameType | None) -> None:
-        if self._asked and time.monotonic() - self._since < ECHO_SECONDS:
+        if self._asked and time.monotonic() - self._since < DUPLICATE_SIGNAL_SECONDS:
             return
         if self._asked or self._ask is None:
             raise StoppedBySignal(self._asked or number)
         self._asked, self._since = number, time.monotonic()
-        signal.setitimer(signal.ITIMER_REAL, PATIENCE_SECONDS)
+        signal.setitimer(signal.ITIMER_REAL, GRACE_SECONDS)
         self._ask()
 
     def _overdue(self, _number: int, _frame: FrameType | None) -> None:

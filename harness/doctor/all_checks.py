@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness.core.check_result import CheckResult, ok, warn
+from harness.core.check_result import CheckResult, ok_result, warn_result
 from harness.core.errors import UserError
 from harness.doctor.checkout import check_checkout
 from harness.doctor.cluster import PROBE_TIMEOUT_S, ClusterReport, check_local_ray, check_ray_cluster, check_runs_fit
@@ -87,5 +87,5 @@ def _check_run_states(plan: Plan) -> CheckResult:
     summary = ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none requested"
     if states["unreadable"]:
         remedy = "`harness status` lists the unreadable runs; delete their folders to run them again"
-        return warn("runs", summary, remedy)
-    return ok("runs", summary)
+        return warn_result("runs", summary, remedy)
+    return ok_result("runs", summary)

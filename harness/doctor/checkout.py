@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.core.check_result import CheckResult, ok, warn
+from harness.core.check_result import CheckResult, ok_result, warn_result
 from harness.tracking.git_commit import current_commit
 
 
@@ -11,7 +11,9 @@ def check_checkout() -> CheckResult:
     revision, modified, _ = current_commit().partition("+")
     if revision == "unknown":
         remedy = "run from a clone of the repository, with git installed"
-        return warn("checkout", "the commit is unknown, so results cannot be traced to it", remedy)
+        return warn_result("checkout", "the commit is unknown, so results cannot be traced to it", remedy)
     if modified:
-        return warn("checkout", f"{revision[:12]} with changes, so results cannot be traced to a commit", "commit them")
-    return ok("checkout", f"commit {revision[:12]}, unchanged")
+        return warn_result(
+            "checkout", f"{revision[:12]} with changes, so results cannot be traced to a commit", "commit them"
+        )
+    return ok_result("checkout", f"commit {revision[:12]}, unchanged")

@@ -9,9 +9,9 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
-from harness.core.check_result import CheckResult, fail, failed, ok, warn
+from harness.core.check_result import CheckResult, error_result, fail_result, ok_result, warn_result
 from harness.core.errors import ConfigError
-from harness.core.parallel_map import cores
+from harness.core.parallel_map import usable_cores
 from harness.doctor.machine import NodeCheckSettings
 from harness.doctor.packages import SETUP_REMEDY
 from harness.planning.gpus import extra_gpu_resources, list_local_gpus, summarize_gpus
@@ -44,7 +44,7 @@ def check_ray_cluster(site: Site, settings: NodeCheckSettings) -> ClusterReport:
     process = subprocess.run(PROBE_COMMAND, input=request, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False)
     if process.returncode == -signal.SIGALRM:
         summary = f"RAY_ADDRESS={site.ray_address}: the port is open, but Ray does not respond"
-        return ClusterReport(resources=[], results=[fail("ray", summary, "check Ray's head node")])
+        return ClusterReport(resources=[], results=[fail_result("ray", summary, "check Ray's head node")])
     if process.returncode:
         last_line = (process.stderr.decode(errors="replace").strip() or "no output").splitlines()[-1]
         raise ConfigError(f"checking the nodes failed with exit code {process.returncode}: {last_line}")
@@ -57,27 +57,27 @@ def check_local_ray() -> ClusterReport:
     try:
         version = importlib.metadata.version("ray")
     except importlib.metadata.PackageNotFoundError:
-        return ClusterReport(resources=[], results=[fail("ray", "Ray is not installed", SETUP_REMEDY)])
+        return ClusterReport(resources=[], results=[fail_result("ray", "Ray is not installed", SETUP_REMEDY)])
     gpus = list_local_gpus()
-    resources = {"CPU": float(cores()), "GPU": float(len(gpus))} | extra_gpu_resources(gpus)
+    resources = {"CPU": float(usable_cores()), "GPU": float(len(gpus))} | extra_gpu_resources(gpus)
     summary = f"Ray {version}; a sweep starts a local Ray with {resources['CPU']:g} CPU and {resources['GPU']:g} GPU"
-    return ClusterReport(resources=[resources], results=[ok("ray", summary)])
+    return ClusterReport(resources=[resources], results=[ok_result("ray", summary)])
 
 
 def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckResult:
     """Check that every unfinished run fits on the nodes."""
     if not plan.missing:
-        return ok("room", "nothing is left to run")
+        return ok_result("room", "nothing is left to run")
     if not resources:
-        return fail("room", "the resources of the nodes are unknown", "fix the problem reported for ray")
+        return fail_result("room", "the resources of the nodes are unknown", "fix the problem reported for ray")
     try:
         demanded = set(resource_demands(plan, site, summarize_gpus(resources)).values())
         check_demands_fit(resources, demanded)
     except ConfigError as error:
-        return failed("room", error, "check HARNESS_WORKERS and HARNESS_THREADS")
+        return error_result("room", error, "check HARNESS_WORKERS and HARNESS_THREADS")
     machine = plan.scale.machine
     if machine.memory_gb and not any(node.get("GPU") for node in resources):
         summary = f"no GPU found, but the profile is planned for {machine.device} GPUs: runs would train on CPUs"
-        return warn("room", summary, "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)")
+        return warn_result("room", summary, "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)")
     each = " or ".join(sorted(f"{demand.workers} x ({demand.cpus:g} CPU, {demand.gpu:g} GPU)" for demand in demanded))
-    return ok("room", f"every run fits: {each}")
+    return ok_result("room", f"every run fits: {each}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from harness.core.check_result import CheckResult, failed, ok
+from harness.core.check_result import CheckResult, error_result, ok_result
 from harness.core.errors import DataError, UserError
 from harness.data.preparation.inventory import require_image_lists
 from harness.data.storage.dataset_names import is_generated
@@ -18,18 +18,18 @@ def check_datasets(plan: Plan, counted: Iterable[str], site: Site) -> Iterator[C
     """Check the datasets that unfinished runs need, and the datasets whose images are counted in Table 10."""
     wanted = {run.dataset for run in plan.missing} | set(counted)
     if not wanted:
-        yield ok("dataset", "none needed")
+        yield ok_result("dataset", "none needed")
     for name in sorted(wanted):
         yield _check_dataset(f"dataset {name}", name, plan, site)
 
 
 def _check_dataset(title: str, name: str, plan: Plan, site: Site) -> CheckResult:
     try:
-        return ok(title, _describe_dataset(name, plan, site))
+        return ok_result(title, _describe_dataset(name, plan, site))
     except UserError as error:
         if isinstance(error, DataError) and is_generated(name):
-            return ok(title, "generated on first use")
-        return failed(title, error, "`harness prepare` lists the datasets")
+            return ok_result(title, "generated on first use")
+        return error_result(title, error, "`harness prepare` lists the datasets")
 
 
 def _describe_dataset(name: str, plan: Plan, site: Site) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.metadata
 import importlib.util
 
-from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.doctor.packages import SETUP_REMEDY
 
 
@@ -17,9 +17,9 @@ def check_decoder() -> CheckResult:
     from harness.data.loading.loader import preserve_torch_threads  # noqa: PLC0415
 
     if decode_jpeg(encode_jpeg(torch.zeros(3, 8, 8, dtype=torch.uint8))).shape != (3, 8, 8):
-        return fail("images", "torchvision cannot decode a JPEG that it wrote", SETUP_REMEDY)
+        return fail_result("images", "torchvision cannot decode a JPEG that it wrote", SETUP_REMEDY)
     if importlib.util.find_spec("ffcv") is None:
-        return warn(
+        return warn_result(
             "images", "FFCV is not installed: torchvision decodes instead (same views, but slower)", SETUP_REMEDY
         )
     try:
@@ -28,5 +28,5 @@ def check_decoder() -> CheckResult:
     except ImportError as error:
         summary = f"FFCV does not work ({error}): torchvision decodes instead (same views, but slower)"
         remedy = "`.venv/bin/python -c 'import ffcv'` shows more; FFCV needs libopencv-dev and libturbojpeg0-dev"
-        return warn("images", summary, remedy)
-    return ok("images", f"FFCV {importlib.metadata.version('ffcv')} with OpenCV and libjpeg-turbo")
+        return warn_result("images", summary, remedy)
+    return ok_result("images", f"FFCV {importlib.metadata.version('ffcv')} with OpenCV and libjpeg-turbo")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.doctor.storage import existing_parent
 from harness.planning.disk_space import peak_disk_bytes
 from harness.planning.plan import Plan
@@ -38,12 +38,14 @@ def _check_space_for_runs(plan: Plan, folder: Path) -> CheckResult:
     count = len(plan.missing)
     summary = f"HARNESS_HOME has {_gb(free)} free; {count} runs need {_gb(needed)}, the largest {_gb(largest)}"
     if files is not None and files < FILES_PER_RUN * count:
-        return fail("disk", f"{summary}; only {files} of {FILES_PER_RUN * count} files can be created", RUNS_REMEDY)
+        return fail_result(
+            "disk", f"{summary}; only {files} of {FILES_PER_RUN * count} files can be created", RUNS_REMEDY
+        )
     if free < largest + SPARE_BYTES:
-        return fail("disk", summary, RUNS_REMEDY)
+        return fail_result("disk", summary, RUNS_REMEDY)
     if free < needed + SPARE_BYTES:
-        return warn("disk", summary, RUNS_REMEDY)
-    return ok("disk", summary)
+        return warn_result("disk", summary, RUNS_REMEDY)
+    return ok_result("disk", summary)
 
 
 def _check_space_for_data(folder: Path) -> CheckResult:
@@ -51,8 +53,8 @@ def _check_space_for_data(folder: Path) -> CheckResult:
     free, files = _free_bytes_and_files(folder)
     summary = f"HARNESS_DATA has {_gb(free)} free"
     if free < SPARE_BYTES or files == 0:
-        return warn("disk", summary, DATA_REMEDY)
-    return ok("disk", summary)
+        return warn_result("disk", summary, DATA_REMEDY)
+    return ok_result("disk", summary)
 
 
 def _free_bytes_and_files(folder: Path) -> tuple[int, int | None]:

@@ -8,7 +8,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.core.errors import first_line
 
 DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
@@ -49,7 +49,7 @@ def probe_gpus() -> GpuReport:
     """Return a report on the GPUs of this machine, after a small test computation on each."""
     import torch  # noqa: PLC0415  # importing torch takes seconds
 
-    from harness.core.devices import compile_problem  # noqa: PLC0415  # imports torch
+    from harness.core.devices import find_compile_error  # noqa: PLC0415  # imports torch
 
     driver, build = _driver_version(), torch.version.cuda
     try:
@@ -58,7 +58,7 @@ def probe_gpus() -> GpuReport:
     except (RuntimeError, AssertionError) as error:  # torch raises an AssertionError if it was built without CUDA
         return GpuReport(driver=driver, build=build, problem=first_line(error))
     nccl = ".".join(map(str, torch.cuda.nccl.version())) if torch.distributed.is_nccl_available() else None
-    kernels = compile_problem(torch.device("cuda", 0)) if gpus else None
+    kernels = find_compile_error(torch.device("cuda", 0)) if gpus else None
     return GpuReport(driver=driver, build=build, gpus=gpus, nccl=nccl, modes=_compute_modes(), kernels=kernels)
 
 
@@ -75,17 +75,21 @@ def check_gpus(machine: str, report: GpuReport) -> CheckResult:
         from harness.core.devices import COMPILER_REMEDY  # noqa: PLC0415  # torch is imported by now
 
         slower = f"{summary}; training is slower because kernels cannot be compiled: {report.kernels}"
-        return warn("gpus", slower, COMPILER_REMEDY)
+        return warn_result("gpus", slower, COMPILER_REMEDY)
     for number, gpu in enumerate(report.gpus):
         if gpu.free_bytes < MIN_FREE_FRACTION * gpu.memory_bytes:
             used = f"{summary}; GPU {number} has only {gpu.free_bytes / 1e9:.0f} GB of free memory"
-            return warn("gpus", used, "`nvidia-smi` lists the processes that use the rest")
+            return warn_result("gpus", used, "`nvidia-smi` lists the processes that use the rest")
     if any(mode != "Default" for mode in report.modes):
         remedy = "`nvidia-smi --compute-mode=DEFAULT`, or HARNESS_GPU_SHARE=1"
-        return warn("gpus", f"{summary}; compute mode {', '.join(report.modes)}: runs cannot share a GPU", remedy)
+        return warn_result(
+            "gpus", f"{summary}; compute mode {', '.join(report.modes)}: runs cannot share a GPU", remedy
+        )
     if report.nccl is None and len(report.gpus) > 1:
-        return warn("gpus", f"{summary}: one run cannot use several GPUs", "install the locked torch, which has NCCL")
-    return ok("gpus", summary)
+        return warn_result(
+            "gpus", f"{summary}: one run cannot use several GPUs", "install the locked torch, which has NCCL"
+        )
+    return ok_result("gpus", summary)
 
 
 def _check_without_gpus(machine: str, report: GpuReport) -> CheckResult:
@@ -96,11 +100,13 @@ def _check_without_gpus(machine: str, report: GpuReport) -> CheckResult:
         remedy = (
             f"install a driver for CUDA {report.build}" if report.build else "`make setup` installs torch with CUDA"
         )
-        return fail("gpus", summary, f"{remedy}, or set CUDA_VISIBLE_DEVICES='' to train on the CPU")
+        return fail_result("gpus", summary, f"{remedy}, or set CUDA_VISIBLE_DEVICES='' to train on the CPU")
     if machine == "cpu":
-        return ok("gpus", "none found and none required: runs train on the CPU")
+        return ok_result("gpus", "none found and none required: runs train on the CPU")
     remedy = "set RAY_ADDRESS to a cluster with GPUs; `harness plan` estimates how long the runs take"
-    return warn("gpus", f"none found, but the profile is planned for {machine} GPUs: runs train on the CPU", remedy)
+    return warn_result(
+        "gpus", f"none found, but the profile is planned for {machine} GPUs: runs train on the CPU", remedy
+    )
 
 
 def _probe_gpu(number: int) -> WorkingGpu:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from harness.core.check_result import CheckResult, ok, warn
+from harness.core.check_result import CheckResult, ok_result, warn_result
 
 # shared memory in bytes, for buffers through which GPUs exchange data, and objects that Ray shares between processes
 MIN_SHARED_MEMORY_BYTES = 2 * 10**9
@@ -19,7 +19,7 @@ def check_shared_memory() -> CheckResult:
     try:
         file_system = os.statvfs(SHARED_MEMORY_PATH)
     except OSError as error:
-        return warn(
+        return warn_result(
             "shared memory",
             f"{SHARED_MEMORY_PATH} cannot be checked ({error.strerror})",
             f"mount a tmpfs at {SHARED_MEMORY_PATH}",
@@ -28,10 +28,10 @@ def check_shared_memory() -> CheckResult:
     summary = f"{free / 1e9:.1f} of {size / 1e9:.1f} GB free at {SHARED_MEMORY_PATH}"
     if free < MIN_SHARED_MEMORY_BYTES:
         why = f"{summary}; NCCL and Ray keep buffers there"
-        return warn(
+        return warn_result(
             "shared memory", why, f"provide {MIN_SHARED_MEMORY_BYTES / 1e9:g} GB; start a container with --shm-size=8g"
         )
-    return ok("shared memory", summary)
+    return ok_result("shared memory", summary)
 
 
 def check_memory() -> CheckResult:
@@ -40,8 +40,8 @@ def check_memory() -> CheckResult:
     summary = f"{min(bounds) / 1e9:.1f} GB of memory free"
     if min(bounds) < MIN_MEMORY_BYTES:
         remedy = "stop other processes, or give the container more memory"
-        return warn("memory", f"{summary}; Ray and two runs need {MIN_MEMORY_BYTES / 1e9:g} GB", remedy)
-    return ok("memory", summary)
+        return warn_result("memory", f"{summary}; Ray and two runs need {MIN_MEMORY_BYTES / 1e9:g} GB", remedy)
+    return ok_result("memory", summary)
 
 
 def _available_bytes() -> int:

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.core.check_result import CheckResult, fail, failed, ok, warn
+from harness.core.check_result import CheckResult, error_result, fail_result, ok_result, warn_result
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import ClusterReport
 from harness.doctor.machine import NodeCheckSettings, check_node
@@ -63,7 +63,7 @@ def main() -> None:
                 _check_nodes(_node_ids_by_name([node for node in nodes if node["Alive"]]), settings, folders)
             )
     except ConfigError as error:
-        findings.append(failed("ray", error, ADDRESS_REMEDY))
+        findings.append(error_result("ray", error, ADDRESS_REMEDY))
     with out:
         pickle.dump(ClusterReport(resources=resources_by_node, results=findings), out)
 
@@ -76,8 +76,10 @@ def _check_cluster_size(address: str, nodes: list[dict[str, Any]]) -> CheckResul
     summary = f"Ray {ray.__version__} at {address}: {count}, {totals['CPU']:g} CPU, {totals['GPU']:g} GPU"
     gone = {node["NodeManagerHostname"] for node in nodes} - {node["NodeManagerHostname"] for node in alive}
     if gone:
-        return warn("ray", f"{summary}; gone: {', '.join(sorted(gone))}", "restart them, or continue without them")
-    return ok("ray", summary)
+        return warn_result(
+            "ray", f"{summary}; gone: {', '.join(sorted(gone))}", "restart them, or continue without them"
+        )
+    return ok_result("ray", summary)
 
 
 def _node_ids_by_name(nodes: list[dict[str, Any]]) -> dict[str, str]:
@@ -118,7 +120,7 @@ def _await_probe(name: str, folder: Path, future: Future[FolderProbe]) -> Folder
     try:
         return future.result(STORAGE_TIMEOUT_S)
     except TimeoutError:
-        return fail(name, f"{folder} did not answer here within {STORAGE_TIMEOUT_S:g} s", STORAGE_REMEDY)
+        return fail_result(name, f"{folder} did not answer here within {STORAGE_TIMEOUT_S:g} s", STORAGE_REMEDY)
     except OSError as error:
         return unwritable_result(name, folder, error)
 
@@ -146,11 +148,13 @@ def _run_on_nodes(
         except ray.exceptions.RayError as error:
             last_line = str(error).strip().splitlines()[-1]
             remedy = "set up the node like this machine: run `make setup` there, or share one .venv"
-            yield replace(fail("node", f"the check could not run there: {last_line}", remedy), node=node)
+            yield replace(fail_result("node", f"the check could not run there: {last_line}", remedy), node=node)
     for reference in late:
         ray.cancel(reference, force=True)
         summary = f"did not answer within {NODE_TIMEOUT_S:g} s"
-        yield replace(fail("node", summary, "check the load and Ray's logs on that node"), node=node_of[reference])
+        yield replace(
+            fail_result("node", summary, "check the load and Ray's logs on that node"), node=node_of[reference]
+        )
     return answers
 
 
@@ -165,12 +169,16 @@ def _check_replies(probe: FolderProbe, answers: ResultsByNode, nodes: dict[str, 
             written = json.loads(path.read_text())
         except (OSError, ValueError) as error:
             summary = f"{probe.folder}: a file that the node wrote cannot be read here ({error})"
-            yield replace(fail(probe.name, summary, f"mount the same storage at {probe.folder} everywhere"), node=node)
+            yield replace(
+                fail_result(probe.name, summary, f"mount the same storage at {probe.folder} everywhere"), node=node
+            )
             continue
         firsts += [node] * bool(written["first"])
     if len(firsts) > 1:
         summary = f"{probe.folder}: {', '.join(firsts)} each created the same file"
-        yield fail(probe.name, summary, "make O_EXCL work across nodes, or two sweeps could execute the same run")
+        yield fail_result(
+            probe.name, summary, "make O_EXCL work across nodes, or two sweeps could execute the same run"
+        )
 
 
 if __name__ == "__main__":

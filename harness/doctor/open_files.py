@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 
-from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 
 # a process must be allowed to open this many files; a single run opens hundreds: libraries, data, connections to Ray
 MIN_OPEN_FILES = 1024
@@ -17,12 +17,12 @@ def check_open_files(cluster: bool) -> CheckResult:
     remedy = "run `ulimit -n 65536` before Ray starts; start a container with --ulimit nofile=65536"
     summary = f"{_format_limit(soft)} open files per process, hard limit {_format_limit(hard)}"
     if soft == resource.RLIM_INFINITY or soft >= CLUSTER_OPEN_FILES:
-        return ok("open files", summary)
+        return ok_result("open files", summary)
     if soft < MIN_OPEN_FILES:
-        return fail("open files", f"{summary}; a run needs {MIN_OPEN_FILES}", remedy)
+        return fail_result("open files", f"{summary}; a run needs {MIN_OPEN_FILES}", remedy)
     if cluster:
-        return warn("open files", f"{summary}; each process of a cluster needs a connection", remedy)
-    return ok("open files", summary)
+        return warn_result("open files", f"{summary}; each process of a cluster needs a connection", remedy)
+    return ok_result("open files", summary)
 
 
 def _format_limit(number: int) -> str:

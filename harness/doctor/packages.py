@@ -10,7 +10,7 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
-from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.core.paths import project_root
 
 DISTRIBUTION = "byol-table-harness"
@@ -24,8 +24,8 @@ def check_node_versions(expected: dict[str, str]) -> CheckResult:
 
     own = package_versions()
     if differing := describe_version_mismatch(own, expected):
-        return fail("versions", differing, VERSIONS_REMEDY)
-    return ok("versions", ", ".join(f"{name} {version}" for name, version in own.items()))
+        return fail_result("versions", differing, VERSIONS_REMEDY)
+    return ok_result("versions", ", ".join(f"{name} {version}" for name, version in own.items()))
 
 
 def check_python_version() -> CheckResult:
@@ -34,8 +34,8 @@ def check_python_version() -> CheckResult:
     version = platform.python_version()
     if not SpecifierSet(wanted).contains(version, prereleases=True):
         remedy = "set HARNESS_PYTHON=/path/to/python3.12, remove .venv and run `make setup`"
-        return fail("python", f"{version} is not supported ({wanted})", remedy)
-    return ok("python", version)
+        return fail_result("python", f"{version} is not supported ({wanted})", remedy)
+    return ok_result("python", version)
 
 
 def check_packages() -> CheckResult:
@@ -43,17 +43,17 @@ def check_packages() -> CheckResult:
     lock = project_root() / "requirements.lock"
     if not lock.exists():
         summary = "not compared with requirements.lock, which is not part of the installed package"
-        return warn("packages", summary, "run this command in a checkout to compare them")
+        return warn_result("packages", summary, "run this command in a checkout to compare them")
     pinned = read_lock_file(lock)
     differing = [
         difference for name, pin in pinned.items() if name != "ffcv" and (difference := _describe_difference(name, pin))
     ]
     if not differing:
-        return ok("packages", f"{len(pinned)} match requirements.lock")
+        return ok_result("packages", f"{len(pinned)} match requirements.lock")
     more = f" and {len(differing) - MAX_NAMED_PACKAGES} more" if len(differing) > MAX_NAMED_PACKAGES else ""
     named = ", ".join(differing[:MAX_NAMED_PACKAGES])
     summary = f"{len(differing)} of {len(pinned)} differ from requirements.lock: {named}{more}"
-    return warn("packages", summary, SETUP_REMEDY)
+    return warn_result("packages", summary, SETUP_REMEDY)
 
 
 def read_lock_file(lock: Path) -> dict[str, SpecifierSet]:

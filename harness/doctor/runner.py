@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from harness.core.check_result import CheckResult, fail, failed
+from harness.core.check_result import CheckResult, error_result, fail_result
 from harness.core.errors import UserError
 
 CHECK_TIMEOUT_S = 60.0  # time limit in seconds; importing torch, FFCV or MLflow from a busy disk may take half of it
@@ -52,11 +52,11 @@ def run_checks(checks: Iterable[Check]) -> Iterator[CheckResult]:
         try:
             yield from future.result(max(0.0, began + check.seconds - time.monotonic()))
         except UserError as error:
-            yield failed(check.name, error, check.remedy)
+            yield error_result(check.name, error, check.remedy)
         except Exception as error:
             late = isinstance(error, TimeoutError) and not future.done()
             problem = f"did not answer within {check.seconds:g} s" if late else _describe_error(error)
-            yield fail(check.name, problem, check.remedy)
+            yield fail_result(check.name, problem, check.remedy)
 
 
 def _as_list(function: Callable[[], CheckResult | Iterable[CheckResult]]) -> list[CheckResult]:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.atomic_write import link_once, write_json
-from harness.core.check_result import CheckResult, fail, ok, warn
+from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 
 SMALL_FILE_WRITES = 5  # how many times a small file is written and read
 SLOW_WRITE_S = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s
@@ -67,7 +67,7 @@ def open_folder_probe(name: str, folder: Path) -> Iterator[FolderProbe]:
 def unwritable_result(name: str, folder: Path, error: OSError) -> CheckResult:
     """Return the result of the checks for a folder to which this process cannot write."""
     remedy = f"set {name} to another folder, or make this one writable"
-    return fail(name, f"{folder} cannot be written ({error.strerror or error})", remedy)
+    return fail_result(name, f"{folder} cannot be written ({error.strerror or error})", remedy)
 
 
 def check_probed_folder(probe: FolderProbe, node_id: str) -> CheckResult:
@@ -77,9 +77,13 @@ def check_probed_folder(probe: FolderProbe, node_id: str) -> CheckResult:
         token = (probe.path / TOKEN_FILE).read_text()
     except OSError as error:
         summary = f"{folder} is not shared: a file that the driver wrote is missing here ({error.strerror})"
-        return fail(name, summary, f"mount shared storage at {folder} on every node, or set {name} to another folder")
+        return fail_result(
+            name, summary, f"mount shared storage at {folder} on every node, or set {name} to another folder"
+        )
     if probe.token not in token:
-        return fail(name, f"{folder} returns other data than was written: {token[:80]!r}", "check the file system")
+        return fail_result(
+            name, f"{folder} returns other data than was written: {token[:80]!r}", "check the file system"
+        )
     try:
         seconds = statistics.median(
             _time_small_write(probe.path, f"{node_id}-{number}") for number in range(SMALL_FILE_WRITES)
@@ -97,7 +101,7 @@ def check_probed_folder(probe: FolderProbe, node_id: str) -> CheckResult:
         return unwritable_result(name, folder, error)
     if problem:
         remedy = "use a POSIX file system, such as NFS, Lustre or CephFS, or two sweeps could work on the same run"
-        return fail(name, f"{folder}: {problem}", remedy)
+        return fail_result(name, f"{folder}: {problem}", remedy)
     return _judge_folder(probe, seconds, skew, exclusive)
 
 
@@ -112,13 +116,17 @@ def _judge_folder(probe: FolderProbe, seconds: float, skew: float, exclusive: bo
     summary = f"{probe.folder}{later}: {seconds * 1000:.0f} ms per small file"
     if not exclusive:
         remedy = "mount it so that O_EXCL works (NFS version 3 or later), or two sweeps could execute the same run"
-        return fail(name, f"{summary}; a file could be created twice", remedy)
+        return fail_result(name, f"{summary}; a file could be created twice", remedy)
     if abs(skew) > MAX_CLOCK_SKEW_S:
         remedy = "synchronize the clocks with NTP; times in records and MLflow come from the node's clock"
-        return warn(name, f"{summary}; its clock is {abs(skew):.0f} s {'ahead' if skew > 0 else 'behind'}", remedy)
+        return warn_result(
+            name, f"{summary}; its clock is {abs(skew):.0f} s {'ahead' if skew > 0 else 'behind'}", remedy
+        )
     if seconds > SLOW_WRITE_S:
-        return warn(name, f"{summary}, which delays leases and records", "use storage that is faster with small files")
-    return ok(name, summary)
+        return warn_result(
+            name, f"{summary}, which delays leases and records", "use storage that is faster with small files"
+        )
+    return ok_result(name, summary)
 
 
 def _time_small_write(folder: Path, name: str) -> float:

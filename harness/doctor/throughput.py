@@ -11,8 +11,8 @@ from pathlib import Path
 
 import numpy as np
 
-from harness.core.check_result import CheckResult, ok, warn
-from harness.core.parallel_map import cores, parallel_map
+from harness.core.check_result import CheckResult, ok_result, warn_result
+from harness.core.parallel_map import parallel_map, usable_cores
 from harness.data.augmentation.random_params import Integers, ViewParams, crop_flip_view, draw_view_params
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.cost_model import read_network_costs
@@ -97,14 +97,14 @@ def compare_throughput(required: RequiredThroughput, gpus: int, measured: Measur
         f"{gpus} GPU{'s' * (gpus != 1)} will need {images_s:,.0f} images/s ({bytes_s / 1e9:.1f} GB/s)"
     )
     if measured.decoded_images_s < images_s:
-        return warn(THROUGHPUT_CHECK, summary, _decoding_remedy(required, gpus, measured))
+        return warn_result(THROUGHPUT_CHECK, summary, _decoding_remedy(required, gpus, measured))
     if measured.storage_bytes_s < bytes_s and not required.copied:
-        return warn(
+        return warn_result(
             THROUGHPUT_CHECK,
             summary,
             "set HARNESS_SCRATCH to a folder on the node's own disk; runs then read from there",
         )
-    return ok(THROUGHPUT_CHECK, summary)
+    return ok_result(THROUGHPUT_CHECK, summary)
 
 
 def _decoding_remedy(required: RequiredThroughput, gpus: int, measured: MeasuredThroughput) -> str:
@@ -140,7 +140,7 @@ def measure_throughput(required: RequiredThroughput) -> MeasuredThroughput:
         storage_bytes_s=sum(read) / storage_s,
         decoded_images_s=_decoded_images_s(required, chosen[: len(read)]),
         image_bytes=sum(read) / len(read),
-        cores=cores(),
+        cores=usable_cores(),
     )
 
 
@@ -155,7 +155,7 @@ def _decoded_images_s(required: RequiredThroughput, chosen: Integers) -> float:
             for view in range(2)
         )
 
-    with Loader(Path(required.file), BATCH_SIZE, required.image_size, cores()) as loader:
+    with Loader(Path(required.file), BATCH_SIZE, required.image_size, usable_cores()) as loader:
         batches = loader.batches(np.resize(chosen, MAX_IMAGES + BATCH_SIZE), drawn)
         next(batches)
         batch_sizes, seconds = _consume_timed(len(batch.index) for batch in batches)

@@ -10,7 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.core.devices import copied_together
+from harness.core.devices import copy_arrays_to_device
 from harness.data.loading.dense_loader import DenseLoader, draw_uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import decode_boxes
@@ -97,7 +97,7 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
         self._last = torch.stack(seen).mean(0)
         if step < invariants.UPDATES:
             numbers = {"images": np.array([example.number for example in batch])}
-            self._first.keep(step, copied_together(numbers, self.device)["images"], self._last.sum())
+            self._first.keep(step, copy_arrays_to_device(numbers, self.device)["images"], self._last.sum())
 
     def diagnose(self) -> dict[str, float]:
         """Return the total loss and the four losses of which it is the sum."""
@@ -149,7 +149,10 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
 
 def moved(examples: list[Example], device: torch.device) -> list[Example]:
     """Copy images and objects to a device; each image is copied separately, because images differ in size."""
-    on = [copied_together({"pixels": one.pixels.numpy(), "objects": one.objects.numpy()}, device) for one in examples]
+    on = [
+        copy_arrays_to_device({"pixels": one.pixels.numpy(), "objects": one.objects.numpy()}, device)
+        for one in examples
+    ]
     return [
         one._replace(pixels=there["pixels"], objects=there["objects"]) for one, there in zip(examples, on, strict=True)
     ]

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import torch
 
-from harness.core.devices import device_name, forget_peak, is_accelerator, peak_bytes
+from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import ScoredTask, Scores
@@ -24,10 +24,10 @@ from harness.execution.rehearsal import RehearsalObserver
 from harness.execution.run_observer import RunObserver, unguarded
 from harness.specs.base import Run
 from harness.specs.run_key import plain
-from harness.tracking.attempt import Attempt, begin
+from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.code_digest import code_digest
-from harness.tracking.record import Origin, Record
-from harness.tracking.runs_folder import NETWORK, Runs
+from harness.tracking.record import CodeVersion, Record
+from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
@@ -45,7 +45,7 @@ class ActiveRun:
 
     spec: Run
     record: Record
-    runs: Runs
+    runs: RunsFolder
     folder: Path
     attempt: Attempt | None
     observer: RunObserver
@@ -111,11 +111,11 @@ class ActiveRun:
         cost = {"wall_s": spent_s, "worker_s": spent_s * world}
         if seen.companions_s:
             cost["companions_worker_s"] = seen.companions_s * world
-        if (peak := peak_bytes()) is not None:
+        if (peak := peak_memory_bytes()) is not None:
             cost["gpu_peak_bytes"] = float(peak)
         if isinstance(seen, RehearsalObserver):
             cost |= seen.measured()
-        ended = record.ended(record.state, time.time(), cost=cost | record.cost, notes=tuple(seen.notes))
+        ended = record.with_end(record.state, time.time(), cost=cost | record.cost, notes=tuple(seen.notes))
         if self.attempt is not None:
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
@@ -128,7 +128,7 @@ def delete_checkpoints(folder: Path) -> None:
     shutil.rmtree(folder / "checkpoints", ignore_errors=True)
 
 
-def delete_losers(runs: Runs, record: Record) -> None:
+def delete_losers(runs: RunsFolder, record: Record) -> None:
     """Delete the networks of all candidates that a finished run has compared, except the network that it has chosen.
 
     The chosen network is kept, because another run that compares the same candidates, or more of them, may choose it
@@ -138,7 +138,7 @@ def delete_losers(runs: Runs, record: Record) -> None:
     for key in record.spec.get("candidates", ()):
         if not chosen.endswith(key):
             with suppress(OSError):  # most kinds of candidates save no network; `harness gc` deletes what remains
-                (runs.folder(key) / NETWORK).unlink()
+                (runs.attempt_folder(key) / NETWORK_FILE).unlink()
 
 
 def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool]) -> ActiveRun | Record | None:
@@ -147,12 +147,12 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     If the run has already ended, return its record instead; if another process is working on the run, return None. The
     run stops early once `stop_requested` returns True.
     """
-    runs = Runs(Path(context.runs))
+    runs = RunsFolder(Path(context.runs))
     spec = read_spec(runs, key, Run)
     own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
 
     def take() -> tuple[Record, Path | None] | None:
-        found = begin(runs, key, lambda before: _started(spec, key, context, before))
+        found = begin_attempt(runs, key, lambda before: _started(spec, key, context, before))
         if not isinstance(found, Attempt):
             return None if found is None else (found, None)
         own.append(found)
@@ -167,10 +167,10 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     attempt = own[0] if own else None
     nodes = from_all_ranks(context.node) if context.node else []
     stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
-    told = (folder, attempt.check if attempt else unguarded, stop_requested, stop_files)
+    told = (folder, attempt.raise_if_taken_over if attempt else unguarded, stop_requested, stop_files)
     rung = context.rung_update
     observer = RehearsalObserver(*told, interrupts=spec.pretrains) if context.rehearsal else RunObserver(*told, rung)
-    forget_peak()
+    reset_peak_memory()
     return ActiveRun(spec, record, runs, folder, attempt, observer, context)
 
 
@@ -185,7 +185,9 @@ def _started(spec: Run, key: str, context: RunContext, before: Record | None) ->
         spec=plain(spec),
         commit=context.commit,
         code=code,
-        earlier=tuple(one for one in (before.origins if before else ()) if one != Origin(context.commit, code)),
+        earlier=tuple(
+            one for one in (before.code_versions if before else ()) if one != CodeVersion(context.commit, code)
+        ),
         environment=_environment(context, world_and_rank()[0]),
         started_unix_s=before.started_unix_s if before else time.time(),
     )

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness.execution.active_run import ActiveRun, start_run
 from harness.specs.base import Run
-from harness.tracking.record import FINISHED, RecordError
+from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.spec_file import read_spec
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import from_rank_0
@@ -35,9 +35,9 @@ def _joins(leader: ActiveRun, key: str) -> bool:
         known = runs.read(key)
     except RecordError:  # the user has to look at the damaged record first
         return False
-    if known is not None and known.state in FINISHED:
+    if known is not None and known.state in FINISHED_STATES:
         return False
-    here = _update(runs.folder(key)) if known is not None and known.state != "retired" else 0
+    here = _update(runs.attempt_folder(key)) if known is not None and known.state != "retired" else 0
     return here == _update(leader.folder) and read_spec(runs, key, Run).features == leader.spec.features
 
 

@@ -23,7 +23,7 @@ from harness.core.devices import device_name
 from harness.models.norm import norms
 from harness.specs.base import Precision
 from harness.specs.run_key import plain
-from harness.tracking.runs_folder import UPDATE_CHECKS, Runs
+from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.training.compilation import (
     TOLERANCES,
     Backend,
@@ -84,7 +84,7 @@ class UpdateCheck:
 def compile_where_proven(
     task: Pretraining | Supervised,
     key: str,
-    runs: Runs,
+    runs: RunsFolder,
     device: torch.device,
     note: Callable[[str], None],
     backend: Backend = "inductor",
@@ -99,7 +99,7 @@ def compile_where_proven(
         return False
     facts = _facts(task, device)
     digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
-    path = runs.path.parent / UPDATE_CHECKS / f"{digest}.json"
+    path = runs.path.parent / UPDATE_CHECKS_FOLDER / f"{digest}.json"
     found = from_rank_0(lambda: _known(path))
     if found is None:
         found = _trial(task, note, backend)

@@ -10,11 +10,11 @@ from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import Subject
 from harness.specs.imported import Imported
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
 
-def load_encoder(runs: Runs, key: str) -> ResNet:
+def load_encoder(runs: RunsFolder, key: str) -> ResNet:
     """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
     spec = read_spec(runs, key, Subject)
     if spec.initial_seed is not None:
@@ -24,7 +24,7 @@ def load_encoder(runs: Runs, key: str) -> ResNet:
     remedy, sha256 = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again", None
     if isinstance(spec, Imported):
         remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
-    encoder.load_state_dict(load_tensors(runs.folder(key) / "encoder.safetensors", remedy, sha256))
+    encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / "encoder.safetensors", remedy, sha256))
     return encoder
 
 

@@ -36,8 +36,8 @@ from harness.specs.knn import Knn
 from harness.specs.linear import Linear
 from harness.specs.logistic import Logistic
 from harness.specs.segmentation import Segmentation
-from harness.tracking.record import FINISHED, Record
-from harness.tracking.runs_folder import FEATURES, NETWORK, Runs
+from harness.tracking.record import FINISHED_STATES, Record
+from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.batches import noise
@@ -95,7 +95,7 @@ def run_knn(run: ActiveRun, spec: Knn) -> Record:
 
 def run_logistic(run: ActiveRun, spec: Logistic) -> Record:
     """Compute the features and fit classifiers to them; if another run has stored the same features, use those."""
-    folder, encoder = run.runs.folder(spec.subject) / FEATURES, load_encoder(run.runs, spec.subject)
+    folder, encoder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER, load_encoder(run.runs, spec.subject)
     store = FeatureStore(folder, encoder, run.dataset, spec.data.image_size, run.ranks, run.observer.note)
     evaluation = TransferEvaluation(spec, store, fit_path, run.observer)
     return run.done(evaluation.score(Seal(run.folder)), run.spent(evaluation.total))
@@ -106,7 +106,7 @@ def run_finetune(run: ActiveRun, spec: Finetune) -> Record:
     task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks)
     cost = run.train(task)
     if spec.epochs is not None and run.ranks.plan.rank == 0:
-        task.save_network(run.folder / NETWORK)
+        task.save_network(run.folder / NETWORK_FILE)
     return run.done(Scores(task.results(), {}), cost)
 
 
@@ -152,11 +152,11 @@ def run_choice(run: ActiveRun, spec: Choice) -> Record:
         return replace(run.record, state="diverged", error=error, selection=selection)
 
 
-def _read_candidates(spec: Choice, runs: Runs) -> list[Candidate]:
+def _read_candidates(spec: Choice, runs: RunsFolder) -> list[Candidate]:
     """Return all candidates with their held-out scores; a diverged candidate has no score."""
     records = [runs.read(key) for key in spec.candidates]
     for key, record in zip(spec.candidates, records, strict=True):
-        if record is None or record.state not in FINISHED:
+        if record is None or record.state not in FINISHED_STATES:
             raise RuntimeError(f"candidate {key} has not finished; run it first")
     specs = [candidate(read_spec(runs, key)) for key in spec.candidates]
     return [
@@ -167,7 +167,7 @@ def _read_candidates(spec: Choice, runs: Runs) -> list[Candidate]:
 
 def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, float]]:
     """Load the network that the fine-tuning `key` has saved, and return a function that tests it."""
-    spec, path = read_spec(run.runs, key, Finetune), run.runs.folder(key) / NETWORK
+    spec, path = read_spec(run.runs, key, Finetune), run.runs.attempt_folder(key) / NETWORK_FILE
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; run `harness retire {key}`, and the next sweep trains it again")
     return saved(spec, build_encoder(read_spec(run.runs, spec.subject, Subject)), path, run.dataset, run.ranks)

@@ -31,9 +31,9 @@ from harness.methods.own_method import OwnMethod
 from harness.models.resnet import recompute
 from harness.specs.datasets import find_own
 from harness.specs.pretraining import Pretrain
-from harness.tracking.attempt import Attempt, BusyError, TakenOverError
+from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.training import loop
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import precision_of, prepare_device
@@ -62,11 +62,11 @@ def execute(
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
     find_own(Path(context.data))
-    runs, begun = Runs(Path(context.runs)), list[ActiveRun]()
+    runs, begun = RunsFolder(Path(context.runs)), list[ActiveRun]()
     try:
         first = start_run(key, context, stop_requested)
         if first is None:
-            raise BusyError(f"{runs.base(key)} is in use by another process")
+            raise RunBusyError(f"{runs.run_folder(key)} is in use by another process")
         # another sweep has finished the run since this sweep was planned
         if isinstance(first, Record):
             return first
@@ -118,7 +118,7 @@ def _memory_explained(run: ActiveRun) -> Iterator[None]:
         raise loop.DeviceFullError(seen.done if seen else 0, run.ranks) from error
 
 
-def _without_space(runs: Runs) -> DiskFullError:
+def _without_space(runs: RunsFolder) -> DiskFullError:
     return DiskFullError(f"no space is left for {runs.path}; free some, and the same command resumes the run")
 
 
@@ -141,7 +141,7 @@ def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
     knn = online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
     task = pretraining_task(spec, run.dataset, run.ranks, run.context.online_classifier, knn)
     if isinstance(task, Pretraining) and spec.objective.method is not None:
-        task.state.method = OwnMethod(spec.objective, run.runs.base(run.record.key) / COPY)
+        task.state.method = OwnMethod(spec.objective, run.runs.run_folder(run.record.key) / COPY)
     if run.context.recomputes:
         recompute(task.state.networks)
     task.prove_feed(run.observer.note)
@@ -159,4 +159,4 @@ def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
 def _fail(attempt: Attempt, error: Exception, trace: str) -> None:
     with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
         (attempt.folder / "traceback.txt").write_text(trace, encoding="utf-8")
-        attempt.end(attempt.record.ended("failed", time.time(), error=f"{type(error).__name__}: {error}"))
+        attempt.end(attempt.record.with_end("failed", time.time(), error=f"{type(error).__name__}: {error}"))

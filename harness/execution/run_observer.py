@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from harness.config.search_space import RUNG_METRICS
-from harness.core.atomic_write import write_whole
+from harness.core.atomic_write import write_atomically
 from harness.execution.progress_file import read_progress
 from harness.tracking.metric_log import MetricLog
 from harness.training.loop import Progress
@@ -89,7 +89,7 @@ class RunObserver:
             "time_unix_s": time.time(),
             "companions_s": self.companions_s,
         }
-        write_whole(self._path, json.dumps(seen).encode())
+        write_atomically(self._path, json.dumps(seen).encode())
 
     def stopping(self) -> bool:
         """Return whether a stop was requested; after the first True, the result is always True."""

@@ -15,16 +15,16 @@ import torch
 from harness.config.method_file import COPY, read_copy
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError, first_line
-from harness.core.redaction import one_line
-from harness.core.signals import StopSignal, say
+from harness.core.redaction import escape_controls
+from harness.core.signals import StopSignal, print_notice
 from harness.execution.context import RunContext, online_classifier, online_knn, requested_scratch
 from harness.execution.run import DiskFullError, execute
 from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
-from harness.tracking.attempt import BusyError, busy_among
-from harness.tracking.record import FINISHED
-from harness.tracking.runs_folder import Runs
+from harness.tracking.attempt import RunBusyError, find_busy_attempts
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.precision import precision_of, prepare_device
@@ -46,7 +46,7 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
         raise ConfigError(f"{spec}: {error}") from None
     if isinstance(parsed, Pretrain) and parsed.objective.method is not None:
         read_copy(spec.with_name(COPY), parsed.objective.method.sha256)
-    runs = Runs(home.resolve() / "runs")
+    runs = RunsFolder(home.resolve() / "runs")
     _check(spec, parsed, device, runs)
     context = RunContext(
         runs=str(runs.path),
@@ -59,24 +59,26 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
         scratch=requested_scratch(),
     )
     key = write_spec(runs, parsed)
-    busy_among([runs.folder(key)])  # wait until it is clear whether another process is still working on the run
+    find_busy_attempts(
+        [runs.attempt_folder(key)]
+    )  # wait until it is clear whether another process is still working on the run
     with StopSignal() as notice:
         try:
-            record = execute(key, context, stop_requested=notice.given)
+            record = execute(key, context, stop_requested=notice.is_requested)
         except Stopped as end:
-            say(f"{end}; progress is saved, and the same command resumes from there")
+            print_notice(f"{end}; progress is saved, and the same command resumes from there")
             return notice.exit_code
-        except (BusyError, DiskFullError, DeviceFullError) as error:
+        except (RunBusyError, DiskFullError, DeviceFullError) as error:
             raise ConfigError(str(error)) from None
-    print(f"{record.state}: {runs.folder(key)}")
+    print(f"{record.state}: {runs.attempt_folder(key)}")
     for note in record.notes:
-        print(f"note: {one_line(note)}")
+        print(f"note: {escape_controls(note)}")
     for name, value in {**record.results, **record.flags}.items():
         print(f"  {name}: {value:g}")
     return 0
 
 
-def _check(path: Path, spec: Spec, device: str, runs: Runs) -> None:
+def _check(path: Path, spec: Spec, device: str, runs: RunsFolder) -> None:
     """Raise ConfigError if the run cannot succeed, before any file is written."""
     if not isinstance(spec, Run):
         which = "imported" if spec.kind == "imported" else "untrained"
@@ -86,7 +88,7 @@ def _check(path: Path, spec: Spec, device: str, runs: Runs) -> None:
     subject = subject_of(spec)
     for key in spec.needs:
         record = runs.read(key)
-        if key != subject and (record is None or record.state not in FINISHED):
+        if key != subject and (record is None or record.state not in FINISHED_STATES):
             raise ConfigError(f"{path}: needs candidate {key}, which has not finished in {runs.path}; train it first")
     if subject is not None and (subject in spec.needs or spec.repeats):
         _check_encoder(path, subject, runs)
@@ -97,12 +99,12 @@ def _check(path: Path, spec: Spec, device: str, runs: Runs) -> None:
     prepare_device(precision_of(spec), torch.device(device))
 
 
-def _check_encoder(path: Path, subject: str, runs: Runs) -> None:
+def _check_encoder(path: Path, subject: str, runs: RunsFolder) -> None:
     """Raise ConfigError if the encoder to evaluate does not exist.
 
     An untrained encoder needs no file, because it is created when it is evaluated.
     """
-    if (runs.folder(subject) / "encoder.safetensors").exists():
+    if (runs.attempt_folder(subject) / "encoder.safetensors").exists():
         return
-    if not (runs.base(subject) / "spec.json").exists() or read_spec(runs, subject, Subject).initial_seed is None:
+    if not (runs.run_folder(subject) / "spec.json").exists() or read_spec(runs, subject, Subject).initial_seed is None:
         raise ConfigError(f"{path}: evaluates {subject}, which has no encoder in {runs.path}; train it first")

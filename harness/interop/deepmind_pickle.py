@@ -13,13 +13,13 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError
 from harness.core.restricted_pickle import (
-    ARRAYS,
-    Array,
-    Budget,
-    Named,
+    NUMPY_SUBSTITUTES,
+    ByteBudget,
+    ForbiddenPickleError,
+    LazyArray,
     PickleError,
-    RefusedError,
-    named_tuple,
+    Substitute,
+    named_tuple_substitute,
     read_pickle,
 )
 
@@ -36,7 +36,7 @@ def read_deepmind_checkpoint(path: Path) -> dict[str, Tensor]:
     """Return the online encoder of a checkpoint, with torchvision's names for its tensors."""
     try:
         checkpoint = read_pickle(path, _ALLOWED_GLOBALS)
-    except RefusedError as error:
+    except ForbiddenPickleError as error:
         raise DeepMindCheckpointError(
             f"{path} {error}, which no BYOL checkpoint needs; refused, and none of its code was run"
         ) from None
@@ -95,33 +95,35 @@ def _tensor(tree: Mapping[str, Any], module: str, name: str) -> Tensor:
     leaf = tree.get(module, {}).get(name)
     if leaf is None:
         raise ValueError(f"{module} has no {name}")
-    array = leaf.numpy("f[248]") if isinstance(leaf, Array) else np.asarray(leaf)
+    array = leaf.numpy("f[248]") if isinstance(leaf, LazyArray) else np.asarray(leaf)
     if array.ndim != 4:
         raise ValueError(f"{module}: {name} has {array.ndim} dimensions, not 4")
     return torch.from_numpy(array.astype(np.float32))
 
 
-def _array(budget: Budget, _make: Any, _arguments: Any, state: Any, _attributes: Any = None) -> Array:
+def _array(budget: ByteBudget, _make: Any, _arguments: Any, state: Any, _attributes: Any = None) -> LazyArray:
     """Create an array, in place of the function _create_array of the library dill."""
-    array = Array(budget)
+    array = LazyArray(budget)
     array.state = state
     return array
 
 
-def _mapping(_budget: Budget, items: Any) -> Any:
+def _mapping(_budget: ByteBudget, items: Any) -> Any:
     """Replace haiku's immutable mappings by the dictionaries inside them."""
     return items
 
 
-_STATE = named_tuple(("online_params", "target_params", "online_state", "target_state", "opt_state"))
-_SCALAR = Named(lambda _budget, _kind, _data: None)  # single numbers are ignored, because weights are always arrays
-_ALLOWED_GLOBALS = ARRAYS | {
+_STATE = named_tuple_substitute(("online_params", "target_params", "online_state", "target_state", "opt_state"))
+_SCALAR = Substitute(
+    lambda _budget, _kind, _data: None
+)  # single numbers are ignored, because weights are always arrays
+_ALLOWED_GLOBALS = NUMPY_SUBSTITUTES | {
     "numpy.core.multiarray.scalar": _SCALAR,
     "numpy._core.multiarray.scalar": _SCALAR,
-    "dill._dill._create_array": Named(_array),
-    "dill._dill._create_namedtuple": Named(lambda _budget, _name, fields, *_: named_tuple(fields)),
-    "haiku._src.data_structures.FlatMapping": Named(_mapping),
-    "haiku._src.data_structures.frozendict": Named(_mapping),
+    "dill._dill._create_array": Substitute(_array),
+    "dill._dill._create_namedtuple": Substitute(lambda _budget, _name, fields, *_: named_tuple_substitute(fields)),
+    "haiku._src.data_structures.FlatMapping": Substitute(_mapping),
+    "haiku._src.data_structures.frozendict": Substitute(_mapping),
     "byol.byol_experiment._ByolExperimentState": _STATE,
     "__main__._ByolExperimentState": _STATE,
 }

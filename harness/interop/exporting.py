@@ -22,14 +22,14 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import Imported
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
 
 
-def export_encoder(key: str, form: str, out: Path | None, runs: Runs, say: Callable[[str], None]) -> int:
+def export_encoder(key: str, form: str, out: Path | None, runs: RunsFolder, say: Callable[[str], None]) -> int:
     """Write the encoder of the run `key` to a file that says how to use the encoder, and how it was trained.
 
     With `form` set to `torchvision` or `timm`, the file can be loaded into a model of the library with this name; only
@@ -54,7 +54,7 @@ def export_encoder(key: str, form: str, out: Path | None, runs: Runs, say: Calla
     return 0
 
 
-def publish_encoder(key: str, folder: Path, runs: Runs) -> tuple[dict[str, Any], list[str]]:
+def publish_encoder(key: str, folder: Path, runs: RunsFolder) -> tuple[dict[str, Any], list[str]]:
     """Write model.safetensors and, if timm has the model, config.json, with which timm loads it.
 
     Return the facts about the encoder, and which of torchvision and timm have its model.
@@ -83,13 +83,13 @@ def _timm_config(metadata: Mapping[str, Any]) -> dict[str, Any]:
     return {"architecture": metadata["encoder"], "num_classes": 0, "pretrained_cfg": prepared}
 
 
-def encoder_metadata(runs: Runs, key: str) -> dict[str, Any]:
+def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     """Return what other projects need to know about an encoder: architecture, inputs, settings, run key and commit.
 
     An encoder expects (x - mean) / std, where x are the red, green and blue values of an image, from 0 to 1.
     `image_size` is the height and width in pixels of the images of the pretraining; None if that is not known.
     """
-    if not (runs.base(key) / "spec.json").exists():
+    if not (runs.run_folder(key) / "spec.json").exists():
         raise ConfigError(f"there is no run {key} in {runs.path} yet; `harness status` shows the progress of all runs")
     spec: Spec = read_spec(runs, key)
     if not isinstance(spec, Subject):
@@ -99,7 +99,7 @@ def encoder_metadata(runs: Runs, key: str) -> dict[str, Any]:
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {
         "key": key,
-        "commit": ", ".join(dict.fromkeys(one.commit for one in record.origins)) if record else None,
+        "commit": ", ".join(dict.fromkeys(one.commit for one in record.code_versions)) if record else None,
         "encoder": encoder,
         "width": width,
         "norm": norm,
@@ -122,9 +122,9 @@ def _conventions(metadata: Mapping[str, Any]) -> EncoderConventions:
     return EncoderConventions(metadata["padding"], metadata["inputs"])
 
 
-def load_encoder_tensors(runs: Runs, key: str) -> dict[str, Tensor]:
+def load_encoder_tensors(runs: RunsFolder, key: str) -> dict[str, Tensor]:
     """Return the weights of a run's encoder, with torchvision's parameter names."""
-    trained = runs.folder(key) / "encoder.safetensors"
+    trained = runs.attempt_folder(key) / "encoder.safetensors"
     if not trained.exists():
         raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
     return load_tensors(trained, f"run `harness retire {key} --reason damaged`, and the next sweep trains it again")

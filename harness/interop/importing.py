@@ -25,13 +25,13 @@ from harness.models.tensor_files import save_tensors, tensors_sha256
 from harness.specs.imported import Imported
 from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
 
 
-def import_encoder(file: Path, name: str, runs: Runs, commit: str, say: Callable[[str], None]) -> int:
+def import_encoder(file: Path, name: str, runs: RunsFolder, commit: str, say: Callable[[str], None]) -> int:
     """Store the encoder in `file` as a finished run, and describe it in experiments/imported/<name>.yaml.
 
     For a TensorFlow checkpoint, `file` is the path of its index file, with or without `.index`, or the folder of the
@@ -55,7 +55,7 @@ def import_encoder(file: Path, name: str, runs: Runs, commit: str, say: Callable
     described = _write_declaration(name, spec, source)
     _store_as_run(spec, state, source, runs, commit)
     shown = f"{encoder} of width {width}, {conventions}"
-    say(f"{shown}, from {source['origin']}: {runs.folder(run_key(spec))}")
+    say(f"{shown}, from {source['origin']}: {runs.attempt_folder(run_key(spec))}")
     say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
     return 0
 
@@ -109,10 +109,12 @@ def _write_declaration(name: str, spec: Imported, source: Mapping[str, str]) -> 
     return path
 
 
-def _store_as_run(spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: Runs, commit: str) -> None:
+def _store_as_run(
+    spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: RunsFolder, commit: str
+) -> None:
     started = time.time()
     key = write_spec(runs, spec)
-    save_tensors(runs.folder(key) / "encoder.safetensors", state)
+    save_tensors(runs.attempt_folder(key) / "encoder.safetensors", state)
     record = Record(
         key=key,
         kind=spec.kind,
@@ -122,7 +124,7 @@ def _store_as_run(spec: Imported, state: dict[str, Tensor], source: Mapping[str,
         environment={"imported": dict(source)},
         started_unix_s=started,
     )
-    runs.write(record.ended("done", time.time()))
+    runs.write(record.with_end("done", time.time()))
 
 
 def _sha256(files: Iterable[Path]) -> str:

@@ -11,7 +11,7 @@ from safetensors import SafetensorError, safe_open
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, structure
+from harness.core.from_dict import StructureError, from_dict
 from harness.interop.conventions import EncoderConventions
 
 
@@ -42,7 +42,7 @@ def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]
         with safe_open(path, "pt") as file:
             tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
             metadata = file.metadata() or {}
-            return tensors, structure(
+            return tensors, from_dict(
                 EncoderConventions, {k: v for k, v in metadata.items() if k in ("padding", "inputs")}
             )
     except StructureError as error:

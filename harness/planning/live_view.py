@@ -15,8 +15,8 @@ from rich.text import Text
 from harness.core.units import format_duration
 from harness.planning.plan import Plan
 from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, run_title
-from harness.tracking.record import FINISHED
-from harness.tracking.runs_folder import Runs
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.runs_folder import RunsFolder
 
 POLL_INTERVAL_S = 1.0
 SUMMARY_INTERVAL_S = 20.0
@@ -39,7 +39,7 @@ class LiveView:
     def __init__(
         self,
         plan: Plan,
-        runs: Runs,
+        runs: RunsFolder,
         say: Callable[[str], None],
         begun: Container[str] = (),
         dropped: Container[str] = (),
@@ -98,7 +98,7 @@ class LiveView:
 
         After the sweep, read all runs once more, so that the runs that ended last are printed too.
         """
-        already_shown = {line.run.key for line in self._board.lines() if line.status in FINISHED}
+        already_shown = {line.run.key for line in self._board.lines() if line.status in FINISHED_STATES}
         spoken, over = time.monotonic(), False
         while not over:
             over = self._stop.wait(POLL_INTERVAL_S)
@@ -109,7 +109,7 @@ class LiveView:
             elapsed = time.monotonic() - self._started
             self._report_stuck()
             for line in board:
-                if line.status in FINISHED and line.run.key not in already_shown:
+                if line.status in FINISHED_STATES and line.run.key not in already_shown:
                     already_shown.add(line.run.key)
                     spent = f" in {format_duration(line.seen.spent_s)}" if line.seen else ""
                     self._say(f"{line.status}: {run_title(line.run)}{spent}")

@@ -13,11 +13,11 @@ from harness.config.expanded_table import Expansion
 from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
 from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.datasets import DATASETS
-from harness.tracking.attempt import seems_free
-from harness.tracking.code_digest import by_other_code
-from harness.tracking.mlflow_tags import NAME
-from harness.tracking.record import FINISHED, Record, RecordError
-from harness.tracking.runs_folder import Runs
+from harness.tracking.attempt import attempt_seems_over
+from harness.tracking.code_digest import code_has_changed
+from harness.tracking.mlflow_tags import NAME_TAG
+from harness.tracking.record import FINISHED_STATES, Record, RecordError
+from harness.tracking.runs_folder import RunsFolder
 
 RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 
@@ -54,7 +54,7 @@ class PlannedRun:
 
     @property
     def finished(self) -> bool:
-        return self.status in FINISHED
+        return self.status in FINISHED_STATES
 
     @property
     def tables(self) -> set[str]:
@@ -136,7 +136,7 @@ class Plan:
         labels: dict[str, dict[str, str]] = {}
         for run in self.runs:
             named = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
-            known = labels[run.key] = {"harness.profile": self.profile, NAME: named}
+            known = labels[run.key] = {"harness.profile": self.profile, NAME_TAG: named}
             for name in run.cells:
                 table, cell = name.split(":")
                 tag = f"table.{table.removeprefix('table')}"
@@ -144,7 +144,7 @@ class Plan:
         return labels
 
 
-def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: MachineSpeeds) -> Plan:
+def make_plan(expansions: Sequence[Expansion], runs: RunsFolder, scale: MachineSpeeds) -> Plan:
     """Combine the runs of several tables, and find the state and cost of each run."""
     specs: dict[str, Run] = {}
     subjects: dict[str, Subject] = {}
@@ -164,8 +164,8 @@ def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: MachineSpeeds)
     known = {**subjects, **specs}
     planned = []
     for key, spec in ordered:
-        now, record = _read_status_and_record(runs, key, spec, seems_free)
-        other_code = record is not None and by_other_code(record)
+        now, record = _read_status_and_record(runs, key, spec, attempt_seems_over)
+        other_code = record is not None and code_has_changed(record)
         planned.append(
             PlannedRun(key, spec, now, tuple(cells[key]), seeds[key], estimate_cost(spec, known, scale), other_code)
         )
@@ -173,7 +173,7 @@ def make_plan(expansions: Sequence[Expansion], runs: Runs, scale: MachineSpeeds)
     return Plan(profile, tuple(planned), subjects, runs_before_sharing, scale)
 
 
-def read_status(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool] = seems_free) -> RunStatus:
+def read_status(runs: RunsFolder, key: str, spec: Spec, free: Callable[[Path], bool] = attempt_seems_over) -> RunStatus:
     """Return the state of a run; `free(folder)` returns whether no process works on the run in `folder`.
 
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
@@ -184,7 +184,7 @@ def read_status(runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool] =
 
 
 def _read_status_and_record(
-    runs: Runs, key: str, spec: Spec, free: Callable[[Path], bool]
+    runs: RunsFolder, key: str, spec: Spec, free: Callable[[Path], bool]
 ) -> tuple[RunStatus, Record | None]:
     """Return the state of a run, and the record from which it was read."""
     try:
@@ -196,7 +196,7 @@ def _read_status_and_record(
     if record is None:
         return "diverged" if measured is not None and measured.state == "diverged" else "missing", None
     if record.state == "running":
-        return "interrupted" if free(runs.folder(key)) else "running", record
+        return "interrupted" if free(runs.attempt_folder(key)) else "running", record
     return "missing" if record.state == "retired" else record.state, record
 
 

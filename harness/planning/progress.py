@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from harness.core.units import format_duration
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.planning.plan import Plan, PlannedRun, read_status
-from harness.tracking.record import FINISHED
-from harness.tracking.runs_folder import Runs
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.runs_folder import RunsFolder
 
 # A run is reported if it makes no update for the usual time of STUCK_UPDATES updates, and for at least STUCK_SECONDS,
 # because compiling or scoring a network can take several minutes.
@@ -30,7 +30,7 @@ class RunSnapshot:
 
     @property
     def share(self) -> float:
-        if self.status in FINISHED:
+        if self.status in FINISHED_STATES:
             return 1.0
         if self.status == "missing":  # a retired run starts again, so its old progress does not count
             return 0.0
@@ -48,7 +48,7 @@ def stall_timeout_s(seen: RunProgress) -> float:
     return max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / seen.updates_per_s)
 
 
-def read_snapshots(plan: Plan, runs: Runs) -> list[RunSnapshot]:
+def read_snapshots(plan: Plan, runs: RunsFolder) -> list[RunSnapshot]:
     """Return the current state of every run in the plan.
 
     The state is read from disk, so it does not matter which process executes the run.
@@ -56,8 +56,8 @@ def read_snapshots(plan: Plan, runs: Runs) -> list[RunSnapshot]:
     return [_read_snapshot(run, runs) for run in plan.runs]
 
 
-def _read_snapshot(run: PlannedRun, runs: Runs) -> RunSnapshot:
-    return RunSnapshot(run, read_status(runs, run.key, run.spec), read_progress(runs.folder(run.key)))
+def _read_snapshot(run: PlannedRun, runs: RunsFolder) -> RunSnapshot:
+    return RunSnapshot(run, read_status(runs, run.key, run.spec), read_progress(runs.attempt_folder(run.key)))
 
 
 def run_title(run: PlannedRun) -> str:
@@ -68,7 +68,7 @@ def run_title(run: PlannedRun) -> str:
 
 def describe_run_counts(board: list[RunSnapshot]) -> str:
     """Return a text that says how many runs have finished and how many have failed."""
-    done = sum(line.status in FINISHED for line in board)
+    done = sum(line.status in FINISHED_STATES for line in board)
     failed = sum(line.status == "failed" for line in board)
     bad = f", {failed} failed" if failed else ""
     return f"{done} of {len(board)} runs finished{bad}"
@@ -87,7 +87,7 @@ class ProgressPoller:
     are read before all others, and finished runs are not read again.
     """
 
-    def __init__(self, plan: Plan, runs: Runs, begun: Container[str] = (), dropped: Container[str] = ()) -> None:
+    def __init__(self, plan: Plan, runs: RunsFolder, begun: Container[str] = (), dropped: Container[str] = ()) -> None:
         """Read all runs once.
 
         `begun` contains the keys of the runs that this sweep has begun so far, and `dropped` those that it has dropped.
@@ -106,7 +106,7 @@ class ProgressPoller:
     def look(self, everything: bool = False) -> list[RunSnapshot]:
         """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
         self._looks += 1
-        unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED]
+        unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED_STATES]
         for key in unfinished:
             # a run that has just begun waits for its turn; otherwise, new short runs would take all turns
             if key in self._begun and key not in self._queued:

@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.config.site_settings import Setting, data_folder, experiments_folder, home_folder, settings
 from harness.core.errors import ConfigError
 from harness.execution.context import online_classifier, online_knn
-from harness.tracking.runs_folder import REHEARSAL, Runs
+from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 
 MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
 
@@ -43,13 +43,13 @@ class Site:
     experiments: Path = field(default_factory=experiments_folder)
 
     @property
-    def runs(self) -> Runs:
-        return Runs(self.home / "runs")
+    def runs(self) -> RunsFolder:
+        return RunsFolder(self.home / "runs")
 
     @property
     def rehearsal(self) -> Site:
         """Return the settings for rehearsals: the same cluster and data, but another HARNESS_HOME."""
-        home = self.home / REHEARSAL
+        home = self.home / REHEARSAL_FOLDER
         return replace(self, home=home, tracking_uri=_local_tracking_uri(home))
 
     @property

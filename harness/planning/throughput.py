@@ -14,11 +14,11 @@ from harness.specs.base import Run, subject_of
 from harness.specs.costs import Form, Work
 from harness.specs.kinds import spec_from
 from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import REHEARSAL, UPDATE_CHECKS, Runs
+from harness.tracking.runs_folder import REHEARSAL_FOLDER, UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import read_spec
 
 
-def measured_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
+def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
     """Return the speed of a machine for each `Form`, which is a combination of kind of run, encoder and image size.
 
     The speed is the number of operations of all finished runs with the same `Form`, divided by their device time.
@@ -39,7 +39,7 @@ def measured_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
         except (RecordError, StructureError, ConfigError, OSError, KeyError, json.JSONDecodeError):
             continue
         spent[done.form].append((done.flops, seconds))
-    rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
+    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     return _compile_check_speeds(runs, machine) | _rehearsal_speeds(rehearsal, machine) | _mean_speeds(spent)
 
 
@@ -61,7 +61,7 @@ def _mean_speeds(spent: Mapping[Form, Sequence[tuple[float, float]]]) -> dict[Fo
     }
 
 
-def _rehearsal_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
+def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
     """Return the speeds measured in a rehearsal, without start-up, which takes most of a short run's time."""
     spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
@@ -80,13 +80,13 @@ def _rehearsal_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
     return _mean_speeds(spent)
 
 
-def _compile_check_speeds(runs: Runs, machine: Machine) -> dict[Form, Speed]:
+def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
     """Return the speeds of the trial updates that harness/execution/compile_check.py has stored.
 
     The speed of compiled updates is used only if they gave the same numbers as updates that are not compiled.
     """
     spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
-    for path in sorted((runs.path.parent / UPDATE_CHECKS).glob("*.json")):
+    for path in sorted((runs.path.parent / UPDATE_CHECKS_FOLDER).glob("*.json")):
         try:
             told = json.loads(path.read_text(encoding="utf-8"))
             if told["facts"]["device"] not in machine.reported:
@@ -120,7 +120,7 @@ def _devices_per_worker(record: Record) -> float:
     return float(record.environment.get(amount, 1))
 
 
-def _recorded_work(record: Record, runs: Runs) -> Work:
+def _recorded_work(record: Record, runs: RunsFolder) -> Work:
     spec = spec_from(record.spec, Run)
     subject = subject_of(spec)
     return spec.work(

@@ -7,12 +7,12 @@ from dataclasses import asdict
 from typing import Any
 
 from harness.config.expanded_table import Expansion
-from harness.core.redaction import masked
+from harness.core.redaction import mask_secrets
 from harness.reporting.tables.collect import collect_results
 from harness.specs.base import Spec
 from harness.tracking.record import Record
 from harness.tracking.results import Results
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
 
 def explain_cell(expansion: Expansion, cell: str, results: Results) -> dict[str, Any]:
@@ -42,13 +42,13 @@ def explain_cell(expansion: Expansion, cell: str, results: Results) -> dict[str,
     return {
         "cell": f"{expansion.name}:{cell}",
         "profile": expansion.profile,
-        "mlflow": masked(results.uri),
+        "mlflow": mask_secrets(results.uri),
         **{role: asdict(spec) for role, spec in specs.items()},
         "seeds": seeds,
     }
 
 
-def _run_facts(stored: Stored | None, record: Record | None) -> dict[str, Any]:
+def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, Any]:
     """Return what is known about a run: its state, results and flags in MLflow, and more facts from its record."""
     facts: dict[str, Any] = {}
     for source, names in (

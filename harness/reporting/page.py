@@ -19,7 +19,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoes
 from markupsafe import Markup
 
 from harness.config.expanded_table import Expansion
-from harness.core.atomic_write import write_whole
+from harness.core.atomic_write import write_atomically
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.learning_curves import CurveReader, SeedCurve
@@ -30,7 +30,7 @@ from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.html import html_body_rows, html_header_rows
 from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
-from harness.tracking.record import FINISHED
+from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
 TEMPLATE_FOLDER = Path(__file__).parent / "templates"
@@ -103,7 +103,7 @@ class Chart:
 def write_page(report: Report, folder: Path) -> Path:
     """Write index.html atomically and return its path; the same results always give an identical file."""
     path = folder / "index.html"
-    write_whole(path, render_page(report).encode())
+    write_atomically(path, render_page(report).encode())
     return path
 
 
@@ -218,7 +218,7 @@ def _count_runs(expansions: Sequence[Expansion], runs: Mapping[str, Any]) -> Run
     states = Counter(runs[key]["state"] for key in keys)
     return RunCounts(
         required=len(keys),
-        done=sum(states[state] for state in FINISHED),
+        done=sum(states[state] for state in FINISHED_STATES),
         failed=states["failed"],
         running=sum("share" in runs[key] for key in keys),
     )

@@ -12,8 +12,8 @@ from harness.config.expanded_table import Expansion
 from harness.reporting.tables.table import Table
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
-from harness.tracking.results import Results, link
-from harness.tracking.store import Stored
+from harness.tracking.results import Results, mlflow_run_url
+from harness.tracking.store import TrackedRun
 
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run
@@ -58,11 +58,11 @@ def _without_empty_values(facts: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in facts.items() if value not in (None, "", ())}
 
 
-def _mlflow_facts(stored: Stored | None, uri: str) -> dict[str, Any]:
+def _mlflow_facts(stored: TrackedRun | None, uri: str) -> dict[str, Any]:
     """Return the state of a run, and where MLflow shows the run."""
     if stored is None:
         return {}
-    return {"state": stored.state, "mlflow": stored.run_id, "link": link(server_address(uri), stored)}
+    return {"state": stored.state, "mlflow": stored.run_id, "link": mlflow_run_url(server_address(uri), stored)}
 
 
 def _record_facts(key: str, results: Results) -> dict[str, Any]:
@@ -71,7 +71,7 @@ def _record_facts(key: str, results: Results) -> dict[str, Any]:
     if record is None:
         return {}
     return {
-        "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.origins)),
+        "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.code_versions)),
         "chosen": record.selection.get("chosen"),
         "hardware": _hardware(record),
         "cost": _cost(record),

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from harness.core.errors import ConfigError
-from harness.core.signals import KEPT, DriverShutdown
+from harness.core.signals import RESUME_HINT, DriverShutdown
 from harness.execution.context import RunContext
 from harness.planning.gpus import ClusterGpus, summarize_gpus
 from harness.planning.live_view import LiveView
@@ -28,11 +28,11 @@ from harness.scheduling.nodes import exclude_node, usable_nodes
 from harness.scheduling.ray_cluster import connect_and_check_nodes
 from harness.scheduling.versions import package_versions
 from harness.specs.base import subject_of
-from harness.tracking.attempt import reclaim
+from harness.tracking.attempt import end_dead_attempt
 from harness.tracking.garbage_collection import delete_features
 from harness.tracking.git_commit import current_commit
 from harness.tracking.lease import Heartbeat, write_lease
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 if TYPE_CHECKING:  # importing these modules takes seconds, because they import the rest of Ray
@@ -125,7 +125,7 @@ def execute_plan(
             releasing = [PlacementGroupCleanup()] if any(demand.workers > 1 for demand in demand_of.values()) else []
             _run_tuner(scheduler, [noting, Watchdog(site.runs, say), *releasing], context, scratch)
         ended = time.monotonic()
-        shutdown.check()
+        shutdown.raise_if_stopped()
     if not scheduler.complete:
         raise KeyboardInterrupt  # Tune returns without an error when it is interrupted
     reasons = {run.key: attempts.failure_reason(run.key) for run in scheduler.failed if attempts.spent(run.key)}
@@ -139,7 +139,7 @@ def execute_plan(
     )
 
 
-def _write_specs(plan: Plan, runs: Runs) -> None:
+def _write_specs(plan: Plan, runs: RunsFolder) -> None:
     """Write the specs of all runs, several at a time, because each of thousands of files waits for the disk."""
     # skip runs with an unreadable record, because their folders may belong to another user
     unreadable = {run.key for run in plan.runs if run.status == "unreadable"}
@@ -194,7 +194,7 @@ def _exit_without_head(held: ExitStack) -> None:
     with suppress(OSError):  # Ray Tune may still write to the temporary folder while it is being removed
         held.close()
     gone = f"Ray's head, or the raylet of this machine, has not answered for {HEAD_TIMEOUT_S:g} s"
-    print(f"harness: {gone}, so this sweep ends; {KEPT}", file=sys.stderr, flush=True)
+    print(f"harness: {gone}, so this sweep ends; {RESUME_HINT}", file=sys.stderr, flush=True)
     os._exit(1)
 
 
@@ -210,10 +210,10 @@ def _make_run_context(site: Site) -> RunContext:
     )
 
 
-def _poll_status(runs: Runs, run: PlannedRun) -> RunStatus:
+def _poll_status(runs: RunsFolder, run: PlannedRun) -> RunStatus:
     """Return the state of a run on disk; if storage does not answer, return `running`, so that it is checked again."""
     try:
-        return read_status(runs, run.key, run.spec, reclaim)
+        return read_status(runs, run.key, run.spec, end_dead_attempt)
     except OSError:
         return "running"
 
@@ -227,11 +227,11 @@ def _satisfied_dependencies(plan: Plan) -> set[str]:
     return done | {key for key, subject in plan.subjects.items() if subject.kind != "pretrain"}
 
 
-def check_imported_encoders(plan: Plan, runs: Runs) -> None:
+def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
         key = subject_of(run.spec) or ""
         imported = key in plan.subjects and plan.subjects[key].imported
-        if imported and not (runs.folder(key) / "encoder.safetensors").exists():
+        if imported and not (runs.attempt_folder(key) / "encoder.safetensors").exists():
             remedy = "import its file again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")

@@ -25,7 +25,7 @@ from harness.planning.plan import Plan, PlannedRun
 from harness.planning.progress import run_title
 from harness.scheduling.search_algorithms import read_accuracies
 from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import STOPPED_EARLY, Runs
+from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 
 # For each scheduler, the parts of a training after which it is compared; trainings measure their accuracy after every
 # tenth. In the first tenth, during the warm-up, the best learning rates are not the best yet.
@@ -68,7 +68,7 @@ class EarlyStopper:
     that another table of the plan needs are compared with the others, but never paused or stopped.
     """
 
-    def __init__(self, name: str, search: Search, plan: Plan, runs: Runs, say: Callable[[str], None]) -> None:
+    def __init__(self, name: str, search: Search, plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> None:
         self._began = self._saved = time.monotonic()
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
         self._parts, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
@@ -166,7 +166,7 @@ class EarlyStopper:
             found = f"{self._search.metric} {accuracy:.1f}"
             self._say(f"stopped early: {run_title(training.run)} at update {update} with {found}; others are better")
             with suppress(OSError):  # without this file, MLflow shows the run as running
-                (self._runs.folder(key) / STOPPED_EARLY).touch()
+                (self._runs.attempt_folder(key) / STOPPED_EARLY_FILE).touch()
             self._stop({key: update})
 
     def _stop(self, updates: dict[str, int]) -> None:
@@ -178,7 +178,7 @@ class EarlyStopper:
             write_json(stopped_file(self._name, self._profile), self._stopped)
 
 
-def make_early_stoppers(plan: Plan, runs: Runs, say: Callable[[str], None]) -> list[EarlyStopper]:
+def make_early_stoppers(plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> list[EarlyStopper]:
     """Return the rungs of each search in a plan."""
     names = sorted({table for run in plan.runs for table in run.tables}.intersection(sweep_names()))
     searches = {name: read_sweep(declaration(name))[0].search for name in names}

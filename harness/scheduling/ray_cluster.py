@@ -16,8 +16,8 @@ from ray._private.utils import read_ray_address
 
 import harness
 from harness.core.errors import ConfigError, first_line
-from harness.core.parallel_map import cores
-from harness.core.redaction import masked
+from harness.core.parallel_map import usable_cores
+from harness.core.redaction import mask_secrets
 from harness.scheduling import RAY_ENVIRONMENT
 from harness.scheduling.nodes import node_resources
 from harness.scheduling.versions import check_node_versions
@@ -74,7 +74,7 @@ def _join_cluster(address: str) -> None:
             runtime_env={"env_vars": environment} | code_runtime_env(),
         )
     except (ConnectionError, RuntimeError, ValueError) as error:
-        raise ConfigError(f"RAY_ADDRESS={masked(address)}: {first_line(error)}") from None
+        raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: {first_line(error)}") from None
 
 
 def _start_local_ray(folder: str) -> None:
@@ -88,7 +88,7 @@ def _start_local_ray(folder: str) -> None:
             ray_constants.ENABLE_RAY_CLUSTER = False
             ray.init(
                 address="local",
-                num_cpus=cores(),
+                num_cpus=usable_cores(),
                 object_store_memory=OBJECT_STORE_BYTES,
                 include_dashboard=False,
                 log_to_driver=False,
@@ -114,11 +114,11 @@ def _check_reachable(address: str) -> None:
     if last is None:  # no cluster is running, and ray.init() will report this at once
         return
     if address.startswith("ray://"):
-        raise ConfigError(f"RAY_ADDRESS={masked(address)}: ray:// addresses are not supported", "use host:6379")
+        raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: ray:// addresses are not supported", "use host:6379")
     try:
         server = parse_address(last)
     except ValueError:
-        raise ConfigError(f"RAY_ADDRESS={masked(address)}: must be host:port, auto or local") from None
+        raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: must be host:port, auto or local") from None
     try:
         with socket.create_connection(server, timeout=CONNECT_TIMEOUT_S) as connection:
             if os.environ.get("RAY_USE_TLS", "0") == "0":  # a server that uses TLS expects an encrypted message
@@ -127,7 +127,7 @@ def _check_reachable(address: str) -> None:
                     raise OSError("another service answered")
     except OSError as error:
         remedy = "start Ray there, or unset RAY_ADDRESS to use a local one"
-        raise ConfigError(f"RAY_ADDRESS={masked(address)}: no Ray answers there ({error})", remedy) from None
+        raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: no Ray answers there ({error})", remedy) from None
 
 
 def parse_address(address: str) -> tuple[str, int]:

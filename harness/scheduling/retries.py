@@ -22,10 +22,10 @@ from harness.scheduling.failures import (
     is_worker_lost,
     last_error_line,
 )
-from harness.tracking.attempt import fail
-from harness.tracking.lease import read_owner
+from harness.tracking.attempt import record_failure
+from harness.tracking.lease import read_lease
 from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 ERROR_RETRIES = 2  # a run that raises an error is tried again twice, from its last checkpoint
 # Cloud providers often take nodes away, so only the workers that were lost since the run's last checkpoint count.
@@ -47,7 +47,7 @@ class RetryCounter:
 
     def __init__(
         self,
-        runs: Runs,
+        runs: RunsFolder,
         rehearsal: bool = False,
         say: Callable[[str], None] = print,
         clock: Callable[[], float] = time.monotonic,
@@ -80,7 +80,7 @@ class RetryCounter:
             "fault": "node or worker" if lost else "run",
             "what": what,
         }
-        with suppress(OSError), (self._runs.base(key) / "attempts.jsonl").open("a", encoding="utf-8") as file:
+        with suppress(OSError), (self._runs.run_folder(key) / "attempts.jsonl").open("a", encoding="utf-8") as file:
             # if the disk is full, attempts.jsonl lacks this attempt, but the attempt still counts
             file.write(json.dumps(line) + "\n")
 
@@ -97,13 +97,13 @@ class RetryCounter:
         """Write the reason of the failure to the run's record, because the worker may have died before it could."""
         # if the disk is full or the record is unreadable, the failure is still reported
         with suppress(OSError, RecordError):
-            fail(self._runs, key, self.failure_reason(key))
+            record_failure(self._runs, key, self.failure_reason(key))
 
     def _unplaced_too_long(self, key: str, error: PlacementError) -> bool:
         """Return whether the run has waited UNPLACED_SECONDS for CPUs and GPUs; tell the user when the wait begins."""
         if key not in self._unplaced_since:
             self._unplaced_since[key] = self._clock()
-            self._say(f"{self._runs.base(key)}: {error}; the run waits for a place")
+            self._say(f"{self._runs.run_folder(key)}: {error}; the run waits for a place")
         return self._clock() - self._unplaced_since[key] >= PLACEMENT_TIMEOUT_S
 
     def _last_checkpoint(self, key: str) -> str:
@@ -112,7 +112,7 @@ class RetryCounter:
         If the storage does not answer, return the checkpoint name that was read last.
         """
         try:
-            names = [path.name for path in self._runs.folder(key).glob("checkpoints/checkpoint-*.pt")]
+            names = [path.name for path in self._runs.attempt_folder(key).glob("checkpoints/checkpoint-*.pt")]
         except OSError:
             return self._reached.get(key, "")
         return max(names, default="")
@@ -128,7 +128,7 @@ class RetryCounter:
 
     def _node(self, key: str, error: BaseException) -> str:
         """Return the host on which an attempt ran, according to the lease of its process or Ray's error message."""
-        owner = read_owner(self._runs.folder(key))
+        owner = read_lease(self._runs.attempt_folder(key))
         failure_reason = NODE_ADDRESS_PATTERN.search(str(error))
         return owner.host if owner is not None else failure_reason[1] if failure_reason else "unknown"
 

@@ -18,7 +18,7 @@ from harness.scheduling.demand import ResourceDemand, describe_demand
 from harness.scheduling.nodes import node_label_selector
 from harness.scheduling.retries import RetryCounter
 from harness.specs.base import subject_of
-from harness.tracking.record import FINISHED
+from harness.tracking.record import FINISHED_STATES
 
 if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
     from harness.scheduling.early_stopping import EarlyStopper
@@ -167,7 +167,7 @@ class Scheduler(Searcher):
             return True
         if time.monotonic() - self._watched >= STATUS_POLL_INTERVAL_S:
             self._watched = time.monotonic()
-            begun = ("running", *FINISHED)
+            begun = ("running", *FINISHED_STATES)
             self._unbegun = {trial: run for trial, run in self._unbegun.items() if self._look(run) not in begun}
         return all(self._demands[run.key] == demand for run in self._unbegun.values())
 
@@ -211,7 +211,7 @@ class Scheduler(Searcher):
     def _ended(self, run: PlannedRun, state: str) -> None:
         for search in self.searches:
             search.returned(run.key, ended=True)
-        if state not in FINISHED:
+        if state not in FINISHED_STATES:
             self.failed.append(run)
             return
         # a diverged run counts as finished too, because an evaluation can choose the best of the remaining candidates

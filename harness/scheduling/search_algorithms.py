@@ -12,7 +12,7 @@ import numpy as np
 from harness.config.search_space import RUNG_METRICS, Range, Search, space
 from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 # Optuna proposes this many combinations at a time, and gets their results before it proposes the next ones
 OPTUNA_PROPOSALS_PER_ROUND = 8
@@ -21,9 +21,9 @@ MAX_DRAWS = 100  # how many times a combination is drawn again if it has been tr
 ScoredCombination = tuple[Mapping[str, Any], float | None]
 
 
-def read_accuracies(runs: Runs, key: str, search: Search) -> list[tuple[int, float]]:
+def read_accuracies(runs: RunsFolder, key: str, search: Search) -> list[tuple[int, float]]:
     """Return the accuracies that a training of a search has reported so far, each after its number of updates."""
-    name, points = RUNG_METRICS[search.metric], MetricLog(runs.folder(key) / "spool.jsonl").read()
+    name, points = RUNG_METRICS[search.metric], MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
     return [(point.step, point.metrics[name]) for point in points if name in point.metrics]
 
 

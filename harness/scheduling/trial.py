@@ -29,8 +29,8 @@ from harness.scheduling.failures import (
 from harness.scheduling.nodes import current_node_id, node_label_selector
 from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED
 from harness.scheduling.versions import VERSIONS_REMEDY, describe_version_mismatch, package_versions
-from harness.tracking.attempt import BusyError, fail
-from harness.tracking.runs_folder import Runs
+from harness.tracking.attempt import RunBusyError, record_failure
+from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import Stopped
 
 
@@ -89,7 +89,7 @@ def _attempt_run(config: dict[str, Any], context: RunContext) -> str:
     """Execute the run and return its final state, ELSEWHERE if another process executes it, or STOPPED after a stop."""
     try:
         return execute(config["key"], context, config["companions"]).state
-    except BusyError:
+    except RunBusyError:
         return RUNNING_ELSEWHERE
     except Stopped:
         return STOPPED
@@ -129,7 +129,7 @@ def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunC
     for failure in failures.values():
         if isinstance(failure, Stopped):
             return STOPPED
-        if isinstance(failure, BusyError):
+        if isinstance(failure, RunBusyError):
             return RUNNING_ELSEWHERE
         if isinstance(failure, PlacementError):
             raise failure
@@ -140,7 +140,7 @@ def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunC
         raise WorkerLostError(lost) from None
     own = next(failure for failure in failures.values() if not is_worker_lost(failure))
     # If the first process did not raise an error itself, no error has been recorded yet.
-    fail(Runs(Path(context.runs)), key, f"{type(own).__name__}: {own}".strip().splitlines()[-1])
+    record_failure(RunsFolder(Path(context.runs)), key, f"{type(own).__name__}: {own}".strip().splitlines()[-1])
     raise error
 
 

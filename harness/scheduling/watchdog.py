@@ -16,8 +16,8 @@ from harness.core.units import format_duration
 from harness.execution.progress_file import read_progress
 from harness.planning.progress import stall_timeout_s
 from harness.scheduling.nodes import pin_to_node
-from harness.tracking.lease import Owner, last_beat, read_owner
-from harness.tracking.runs_folder import Runs
+from harness.tracking.lease import LeaseOwner, last_heartbeat_ns, read_lease
+from harness.tracking.runs_folder import RunsFolder
 
 POLL_INTERVAL_S = 60.0
 # Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.
@@ -28,9 +28,9 @@ STALL_TIMEOUT_FACTOR = 4
 HEARTBEAT_TIMEOUT_S = 900.0  # a process is ended if it does not renew its lease for this long
 
 
-def kill_process(owner: Owner) -> None:
+def kill_process(owner: LeaseOwner) -> None:
     """Ask the node on which a process runs to end it, without waiting for the answer."""
-    kill = ray.remote(num_cpus=0)(Owner.kill)
+    kill = ray.remote(num_cpus=0)(LeaseOwner.kill)
     for node in ray.nodes():
         if node["Alive"] and node["NodeManagerHostname"] == owner.host:
             kill.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote(owner)
@@ -47,9 +47,9 @@ class Watchdog(Callback):
 
     def __init__(
         self,
-        runs: Runs,
+        runs: RunsFolder,
         say: Callable[[str], None],
-        kill: Callable[[Owner], None] = kill_process,
+        kill: Callable[[LeaseOwner], None] = kill_process,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
@@ -69,8 +69,8 @@ class Watchdog(Callback):
         running = [trial.config["key"] for trial in trials if trial.status == "RUNNING"]
         for key in running:
             with suppress(OSError):  # shared storage fails now and then
-                folder = self._runs.folder(key)
-                owner = read_owner(folder)
+                folder = self._runs.attempt_folder(key)
+                owner = read_lease(folder)
                 if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
                     self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
                     self._kill(owner)
@@ -78,7 +78,7 @@ class Watchdog(Callback):
 
     def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
         """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
-        beat = last_beat(folder)
+        beat = last_heartbeat_ns(folder)
         last, silent_s = before.get(folder, (None, 0.0))
         silent_s = silent_s + self._every_s if beat == last else 0.0
         if silent_s >= HEARTBEAT_TIMEOUT_S:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
-from harness.core.from_dict import StructureError, structure
+from harness.core.from_dict import StructureError, from_dict
 from harness.specs.base import Declaration, Spec
 from harness.specs.choice import Choice
 from harness.specs.depth import Depth
@@ -55,6 +55,6 @@ def spec_from(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment]
     kind = raw.get("kind") if isinstance(raw, Mapping) else None
     if kind not in KINDS:
         raise StructureError("kind", f"{kind!r} is not a kind of run")
-    spec = structure(KINDS[kind], raw)
+    spec = from_dict(KINDS[kind], raw)
     assert isinstance(spec, of), f"{kind} is no {of.__name__}"
     return spec

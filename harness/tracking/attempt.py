@@ -24,23 +24,30 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from harness.core.atomic_write import create_json, left_behind, link_once, passing, sync_folder, write_json
-from harness.tracking.lease import Heartbeat, abandoned, abandoned_among, read_owner, seems_abandoned, write_lease
-from harness.tracking.record import FINISHED, Record
-from harness.tracking.runs_folder import RECORD, STARTED, Runs, attempt_number
+from harness.core.atomic_write import (
+    create_json_once,
+    fsync_folder,
+    link_once,
+    stale_temporary_files,
+    temporary_path,
+    write_json,
+)
+from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
+from harness.tracking.record import FINISHED_STATES, Record
+from harness.tracking.runs_folder import RECORD_FILE, STARTED_FILE, RunsFolder, attempt_number
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that
 # the copied log contains all metrics up to the copied checkpoint.
-CONTINUED = ("checkpoints", "selection.json", "progress.json", "spool.jsonl")
-APPENDED = "spool.jsonl"
-LOSSES = 20  # a run fails after this many processes in a row have died without saving a new checkpoint
+INHERITED_FILES = ("checkpoints", "selection.json", "progress.json", "spool.jsonl")
+APPENDED_FILE = "spool.jsonl"
+MAX_DEATHS_IN_A_ROW = 20  # a run fails after this many processes in a row have died without saving a new checkpoint
 
 
-class BusyError(RuntimeError):
+class RunBusyError(RuntimeError):
     """Raised if another process is working on the run."""
 
 
-class TakenOverError(BusyError):
+class TakenOverError(RunBusyError):
     """Raised if another process has taken over the run; the results of this process are then no longer used."""
 
 
@@ -51,15 +58,15 @@ class Attempt:
         self.folder, self.record = folder, record
         self._heartbeat = Heartbeat(folder)
 
-    def check(self) -> None:
+    def raise_if_taken_over(self) -> None:
         """Raise TakenOverError if another process has taken over the run, because further work would be useless."""
         with suppress(OSError):  # shared storage fails now and then
-            if (self.folder / RECORD).exists():
+            if (self.folder / RECORD_FILE).exists():
                 raise self._lost()
 
     def end(self, record: Record) -> None:
         """Write the final record; if another process has taken over the run, write nothing and raise TakenOverError."""
-        if not create_json(self.folder / RECORD, asdict(record)):
+        if not create_json_once(self.folder / RECORD_FILE, asdict(record)):
             raise self._lost()
 
     def release(self) -> None:
@@ -70,94 +77,94 @@ class Attempt:
         return TakenOverError(f"{self.folder} was taken over by another process; this process stops")
 
 
-def begin(runs: Runs, key: str, started: Callable[[Record | None], Record]) -> Attempt | Record | None:
+def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None], Record]) -> Attempt | Record | None:
     """Begin the next attempt at a run and return it.
 
     If the run has already ended, return its record instead; if another process is working on the run, return None. The
     function `started` is called with the last record of the run, or None, and returns the first record of the new
     attempt.
     """
-    base, before = runs.base(key), runs.folder(key)
-    if not reclaim(before):
+    base, before = runs.run_folder(key), runs.attempt_folder(key)
+    if not end_dead_attempt(before):
         return None
     known = runs.read(key)
-    if known is not None and known.state in FINISHED:
+    if known is not None and known.state in FINISHED_STATES:
         return known
-    record = replace(started(known), losses=_losses(before, known))
-    for left in (*left_behind(base), *left_behind(before)):
+    record = replace(started(known), losses=_count_deaths(before, known))
+    for left in (*stale_temporary_files(base), *stale_temporary_files(before)):
         shutil.rmtree(left) if left.is_dir() else left.unlink(missing_ok=True)
-    prepared, folder = passing(base / uuid.uuid4().hex), base / f"attempt-{attempt_number(before) + 1}"
+    prepared, folder = temporary_path(base / uuid.uuid4().hex), base / f"attempt-{attempt_number(before) + 1}"
     continues = known is None or known.state != "retired"
     try:
         prepared.mkdir(parents=True)
         if continues:
-            _copy(before, prepared)
+            _inherit_files(before, prepared)
         write_lease(prepared)
-        write_json(prepared / STARTED, asdict(record))
-        if not _appears(prepared, folder) or runs.folder(key) != folder:
+        write_json(prepared / STARTED_FILE, asdict(record))
+        if not _rename_once(prepared, folder) or runs.attempt_folder(key) != folder:
             return None
     finally:
         shutil.rmtree(prepared, ignore_errors=True)
     if continues:  # the old checkpoints can be deleted, because the new attempt has its own links or copies
         shutil.rmtree(before / "checkpoints", ignore_errors=True)
     attempt = Attempt(folder, record)
-    if record.losses < LOSSES:
+    if record.losses < MAX_DEATHS_IN_A_ROW:
         return attempt
-    parked = record.ended("failed", time.time(), error=_parked(before))
+    parked = record.with_end("failed", time.time(), error=_deaths_message(before))
     attempt.end(parked)
     attempt.release()
     return parked
 
 
-def is_free(folder: Path) -> bool:
+def attempt_is_over(folder: Path) -> bool:
     """Return whether the attempt in a folder has ended, or the process that made this attempt seems to be dead."""
-    return _has_ended(folder) or abandoned(folder)
+    return _has_ended(folder) or is_abandoned(folder)
 
 
-def reclaim(folder: Path) -> bool:
+def end_dead_attempt(folder: Path) -> bool:
     """End the attempt in a folder if its process seems to be dead; return whether the attempt has ended."""
-    if not is_free(folder):
+    if not attempt_is_over(folder):
         return False
     if attempt_number(folder):
         # started.json is missing if the run was deleted, and a process has written to its folder afterwards
         with suppress(FileNotFoundError):
-            link_once(folder / STARTED, folder / RECORD)
+            link_once(folder / STARTED_FILE, folder / RECORD_FILE)
     return True
 
 
-def busy_among(folders: Iterable[Path]) -> set[Path]:
+def find_busy_attempts(folders: Iterable[Path]) -> set[Path]:
     """Return the folders of attempts on which a process still works; finding out can take TIMEOUT_SECONDS."""
-    unknown = {folder for folder in folders if not is_free(folder)}
-    abandoned_among(unknown)
-    return {folder for folder in unknown if not is_free(folder)}
+    unknown = {folder for folder in folders if not attempt_is_over(folder)}
+    find_abandoned(unknown)
+    return {folder for folder in unknown if not attempt_is_over(folder)}
 
 
-def seems_free(folder: Path) -> bool:
+def attempt_seems_over(folder: Path) -> bool:
     """Guess without waiting whether an attempt has ended or its process is dead; use this guess only for display."""
     return _has_ended(folder) or seems_abandoned(folder)
 
 
-def fail(runs: Runs, key: str, error: str) -> None:
+def record_failure(runs: RunsFolder, key: str, error: str) -> None:
     """Record that a run has failed, and why; change nothing if the run has ended or a process still works on it."""
     record = runs.read(key)
     if record is None or record.state != "running":
         return
-    attempt = begin(runs, key, lambda _: record)
+    attempt = begin_attempt(runs, key, lambda _: record)
     if isinstance(attempt, Attempt):
-        attempt.end(record.ended("failed", time.time(), error=error))
+        attempt.end(record.with_end("failed", time.time(), error=error))
         attempt.release()
 
 
 def _has_ended(folder: Path) -> bool:
     try:
-        return not attempt_number(folder) or (folder / RECORD).exists()
-    except PermissionError:  # this user may not read the folder; `abandoned` returns False in this case too
+        return not attempt_number(folder) or (folder / RECORD_FILE).exists()
+    except PermissionError:  # this user may not read the folder; `is_abandoned` returns False in this case too
         return False
 
 
-def _copy(before: Path, folder: Path) -> None:
+def _inherit_files(before: Path, folder: Path) -> None:
     """Give a new attempt the files from which it continues; files that are never changed are linked, not copied."""
-    for name in CONTINUED:
+    for name in INHERITED_FILES:
         files = [before / name]
         if files[0].is_dir():
             (folder / name).mkdir()
@@ -165,10 +172,10 @@ def _copy(before: Path, folder: Path) -> None:
         for file in files:
             # a file is missing if it never existed, or if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
-                (_copy_file if name == APPENDED else _link)(file, folder / file.relative_to(before))
+                (_copy_file if name == APPENDED_FILE else _link)(file, folder / file.relative_to(before))
     for path in (folder / "checkpoints", folder):
         if path.is_dir():
-            sync_folder(path)
+            fsync_folder(path)
 
 
 def _link(file: Path, name: Path) -> None:
@@ -187,7 +194,7 @@ def _copy_file(file: Path, name: Path) -> None:
         os.fsync(target.fileno())
 
 
-def _appears(prepared: Path, folder: Path) -> bool:
+def _rename_once(prepared: Path, folder: Path) -> bool:
     """Rename a prepared folder; return False if the new name is taken."""
     own = prepared.stat().st_ino
     try:
@@ -197,22 +204,22 @@ def _appears(prepared: Path, folder: Path) -> bool:
             raise
         # if the first answer of an NFS server was lost, the repeated request finds that the folder was already renamed
         return folder.exists() and folder.stat().st_ino == own
-    sync_folder(folder.parent)
+    fsync_folder(folder.parent)
     return True
 
 
-def _losses(before: Path, known: Record | None) -> int:
+def _count_deaths(before: Path, known: Record | None) -> int:
     """Return how many processes in a row have died while working on a run, without saving a new checkpoint."""
-    if known is None or known.state != "running" or read_owner(before) is None:
+    if known is None or known.state != "running" or read_lease(before) is None:
         return 0
-    began = (before / STARTED).stat().st_mtime_ns
+    began = (before / STARTED_FILE).stat().st_mtime_ns
     if any(path.stat().st_mtime_ns > began for path in before.glob("checkpoints/*")):
         return 0
     return known.losses + 1
 
 
-def _parked(before: Path) -> str:
-    owner = read_owner(before)
+def _deaths_message(before: Path) -> str:
+    owner = read_lease(before)
     last = f"; the last one was process {owner.pid} on {owner.host}" if owner else ""
-    problem = f"{LOSSES} processes in a row died without saving a new checkpoint{last}"
+    problem = f"{MAX_DEATHS_IN_A_ROW} processes in a row died without saving a new checkpoint{last}"
     return f"{problem}; find out why, then repeat the command"

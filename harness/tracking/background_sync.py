@@ -6,16 +6,16 @@ import threading
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 
-from harness.tracking.record import FINISHED, RecordError
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import Store, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.record import FINISHED_STATES, RecordError
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackingError, TrackingStore
+from harness.tracking.sync import sync_runs
 
-AT_ONCE = 16  # how many runs a sweep sends at a time; each takes about 15 file operations
+RUNS_PER_TURN = 16  # how many runs a sweep sends at a time; each takes about 15 file operations
 
 
 @dataclass
-class Syncer:
+class BackgroundSync:
     """Copies new results to MLflow in the background during a sweep.
 
     Only runs that can have changed are read: those whose keys are in `begun`, until they have been sent with their end.
@@ -24,8 +24,8 @@ class Syncer:
     If MLflow does not answer, the user gets a single warning, and the results are sent later.
     """
 
-    runs: Runs
-    store: Store
+    runs: RunsFolder
+    store: TrackingStore
     keys: list[str]
     begun: Container[str]
     labels: Mapping[str, Mapping[str, str]]
@@ -35,7 +35,7 @@ class Syncer:
     _thread: threading.Thread | None = None
     _said: set[str] = field(default_factory=set)
 
-    def __enter__(self) -> Syncer:
+    def __enter__(self) -> BackgroundSync:
         self._thread = threading.Thread(target=self._work, name="sync", daemon=True)
         self._thread.start()
         return self
@@ -52,17 +52,17 @@ class Syncer:
 
     def send(self) -> None:
         """Send the runs whose turn it is."""
-        due = [key for key in self.keys if key in self.begun][:AT_ONCE]
+        due = [key for key in self.keys if key in self.begun][:RUNS_PER_TURN]
         going = [key for key in due if not self._has_ended(key)]  # read first, because a run may end while it is sent
-        sync(self.runs, self.store, due, self.labels, self._warn_once)
+        sync_runs(self.runs, self.store, due, self.labels, self._warn_once)
         self.keys = [key for key in self.keys if key not in due] + going
 
     def _has_ended(self, key: str) -> bool:
         try:
             record = self.runs.read(key)
-        except (OSError, RecordError):  # `sync` warns about this run
+        except (OSError, RecordError):  # `sync_runs` warns about this run
             return False
-        return record is not None and record.state in FINISHED
+        return record is not None and record.state in FINISHED_STATES
 
     def _work(self) -> None:
         warned = False
@@ -70,7 +70,7 @@ class Syncer:
             try:
                 self.send()
                 warned = False
-            except StoreError as error:
+            except TrackingError as error:
                 if not warned:
                     self.warn(f"{error}; results are kept in {self.runs.path} and will be sent later")
                 warned = True

@@ -12,7 +12,7 @@ import hashlib
 from functools import cache
 from pathlib import Path
 
-from harness.tracking.record import FINISHED, Record
+from harness.tracking.record import FINISHED_STATES, Record
 
 # `execution` and all packages that it imports, except `tracking`, which only stores results
 HASHED_PACKAGES = (
@@ -35,10 +35,10 @@ def code_digest() -> str:
     return hash_sources(Path(__file__).parents[1])
 
 
-def by_other_code(record: Record) -> bool:
+def code_has_changed(record: Record) -> bool:
     """Return True for a finished run if the code that computed any part of it has changed since."""
-    digests = {origin.code for origin in record.origins} - {""}
-    return record.state in FINISHED and bool(digests) and digests != {code_digest()}
+    digests = {origin.code for origin in record.code_versions} - {""}
+    return record.state in FINISHED_STATES and bool(digests) and digests != {code_digest()}
 
 
 def hash_sources(root: Path) -> str:

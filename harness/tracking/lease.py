@@ -18,25 +18,25 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import write_whole
-from harness.core.processes import process_exists, process_space
+from harness.core.atomic_write import write_atomically
+from harness.core.processes import pid_namespace_id, process_exists
 
-LEASE = "lease.json"
+LEASE_FILE = "lease.json"
 HEARTBEAT_SECONDS = 5.0
 # a lease expires if it is not renewed for this time; several renewals may fail before, because storage can be slow
-TIMEOUT_SECONDS = 30.0
+LEASE_TIMEOUT_SECONDS = 30.0
 # the largest expected difference in seconds between the clocks of two machines
-CLOCKS_APART_SECONDS = 300.0
+MAX_CLOCK_SKEW_SECONDS = 300.0
 
 
 @dataclass(frozen=True)
-class Owner:
+class LeaseOwner:
     """The process that works in a folder.
 
     Attributes:
         host: the name of the machine on which the process runs, for messages.
         began: the start time of the process, by which it differs from a later process with the same id.
-        space: identifies the machine or container in which the process id is valid; see `process_space`. `space` is
+        space: identifies the machine or container in which the process id is valid; see `pid_namespace_id`. `space` is
             missing in leases written by earlier versions.
 
     """
@@ -47,27 +47,27 @@ class Owner:
     space: str = ""
 
     @classmethod
-    def this_process(cls) -> Owner:
-        return cls(socket.gethostname(), os.getpid(), _began(os.getpid()), process_space())
+    def this_process(cls) -> LeaseOwner:
+        return cls(socket.gethostname(), os.getpid(), _process_start_time(os.getpid()), pid_namespace_id())
 
     @property
-    def gone(self) -> bool:
+    def is_dead(self) -> bool:
         """Return whether the process is certainly dead, because it ran on this machine and has ended."""
-        if self.space != process_space():
+        if self.space != pid_namespace_id():
             return False
-        began = _began(self.pid)
+        began = _process_start_time(self.pid)
         if began and self.began:
             return began != self.began
         return not process_exists(self.pid)
 
     def kill(self) -> None:
         """End the process immediately, even if it is frozen; do nothing if it has ended or runs on another machine."""
-        if self.space == process_space() and not self.gone:
+        if self.space == pid_namespace_id() and not self.is_dead:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGKILL)
 
 
-def _began(pid: int) -> str:
+def _process_start_time(pid: int) -> str:
     """Return the start time of a process in the kernel's time units; empty if the kernel does not show the process."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
@@ -77,14 +77,14 @@ def _began(pid: int) -> str:
 
 def write_lease(folder: Path) -> None:
     """Write a lease file, which says that this process works in the folder."""
-    write_whole(folder / LEASE, json.dumps(asdict(Owner.this_process())).encode())
+    write_atomically(folder / LEASE_FILE, json.dumps(asdict(LeaseOwner.this_process())).encode())
 
 
 class Heartbeat:
     """Renews the lease in a folder from a thread, until `stop` is called, which deletes the lease."""
 
     def __init__(self, folder: Path) -> None:
-        self._path = folder / LEASE
+        self._path = folder / LEASE_FILE
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._beat, name="heartbeat", daemon=True)
         self._thread.start()
@@ -100,42 +100,42 @@ class Heartbeat:
                 os.utime(self._path)
 
 
-def read_owner(folder: Path) -> Owner | None:
+def read_lease(folder: Path) -> LeaseOwner | None:
     """Return the process that wrote the lease in a folder; None if there is no lease, or if it is unreadable."""
     try:
-        told = json.loads((folder / LEASE).read_text(encoding="utf-8"))
+        told = json.loads((folder / LEASE_FILE).read_text(encoding="utf-8"))
         # leases written by earlier versions also have a field `token`, which is not needed
-        return Owner(**{name: value for name, value in told.items() if name != "token"})
+        return LeaseOwner(**{name: value for name, value in told.items() if name != "token"})
     except (OSError, ValueError, TypeError, AttributeError):
         return None
 
 
 # for each folder, the last renewal of its lease, and the time at which this process first saw this renewal
-_seen: dict[Path, tuple[int, float]] = {}
+_renewals: dict[Path, tuple[int, float]] = {}
 
 
-def abandoned(folder: Path) -> bool:
+def is_abandoned(folder: Path) -> bool:
     """Return whether no process seems to work in a folder: it has no lease, or the lease's process counts as dead.
 
     A process of this machine counts as dead when it has ended. A process of any machine counts as dead if repeated
     calls of this function see no renewal of its lease for TIMEOUT_SECONDS.
     """
-    beat, now = last_beat(folder), time.monotonic()
+    beat, now = last_heartbeat_ns(folder), time.monotonic()
     if beat is None:
         return True
-    if folder not in _seen or _seen[folder][0] != beat:
-        _seen[folder] = beat, now
-    owner = read_owner(folder)
-    return (owner is not None and owner.gone) or now - _seen[folder][1] >= TIMEOUT_SECONDS
+    if folder not in _renewals or _renewals[folder][0] != beat:
+        _renewals[folder] = beat, now
+    owner = read_lease(folder)
+    return (owner is not None and owner.is_dead) or now - _renewals[folder][1] >= LEASE_TIMEOUT_SECONDS
 
 
-def abandoned_among(folders: Iterable[Path]) -> set[Path]:
+def find_abandoned(folders: Iterable[Path]) -> set[Path]:
     """Return the folders in which no process works, after waiting until the leases of all other folders are renewed."""
     unknown, dead = set(folders), set[Path]()
-    first = {folder: last_beat(folder) for folder in unknown}
+    first = {folder: last_heartbeat_ns(folder) for folder in unknown}
     while unknown:
-        dead |= {folder for folder in unknown if abandoned(folder)}
-        unknown -= dead | {folder for folder in unknown if last_beat(folder) != first[folder]}
+        dead |= {folder for folder in unknown if is_abandoned(folder)}
+        unknown -= dead | {folder for folder in unknown if last_heartbeat_ns(folder) != first[folder]}
         if unknown:
             time.sleep(HEARTBEAT_SECONDS / 10)
     return dead
@@ -147,21 +147,21 @@ def seems_abandoned(folder: Path) -> bool:
     Because the clocks of this machine and of the storage may differ, a lease counts as expired only after some extra
     minutes.
     """
-    beat = last_beat(folder)
-    if beat is None or time.time() - beat / 1e9 > TIMEOUT_SECONDS + CLOCKS_APART_SECONDS:
+    beat = last_heartbeat_ns(folder)
+    if beat is None or time.time() - beat / 1e9 > LEASE_TIMEOUT_SECONDS + MAX_CLOCK_SKEW_SECONDS:
         return True
-    owner = read_owner(folder)
-    return owner is not None and owner.gone
+    owner = read_lease(folder)
+    return owner is not None and owner.is_dead
 
 
-def last_beat(folder: Path) -> int | None:
+def last_heartbeat_ns(folder: Path) -> int | None:
     """Return when a lease was last renewed, in ns on the clock of the storage; None if there is no lease.
 
     The file is opened because an NFS client then asks the server for the time; otherwise, the client may return a time
     that it has stored up to a minute ago.
     """
     try:
-        with (folder / LEASE).open("rb") as file:
+        with (folder / LEASE_FILE).open("rb") as file:
             return os.fstat(file.fileno()).st_mtime_ns
     except (FileNotFoundError, NotADirectoryError):
         return None

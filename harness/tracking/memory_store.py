@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from harness.tracking.metric_log import Point
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
 
 class MemoryStore:
@@ -15,7 +15,7 @@ class MemoryStore:
 
     def __init__(self, uri: str = "memory") -> None:
         self.uri = uri
-        self.runs: dict[str, Stored] = {}
+        self.runs: dict[str, TrackedRun] = {}
         # all values of metrics, by run key, and then by time, number of the update and name of the metric
         self.points: dict[str, dict[tuple[int, int, str], float]] = {}
         self._attempt: dict[str, tuple[float, int]] = {}
@@ -23,12 +23,12 @@ class MemoryStore:
     def experiment(self) -> str:
         return "1"
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         return {key: self.runs[key] for key in keys if key in self.runs}
 
     def put(
-        self, record: Record, points: Iterable[Point], stamp: str, labels: Mapping[str, str], forgotten: int = 0
-    ) -> Stored:
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+    ) -> TrackedRun:
         if self._attempt.setdefault(record.key, (record.started_unix_s, forgotten)) != (
             record.started_unix_s,
             forgotten,
@@ -38,7 +38,7 @@ class MemoryStore:
         known = self.points.setdefault(record.key, {})
         for point in points:
             known.update({(point.time_unix_ms, point.step, name): value for name, value in point.metrics.items()})
-        before = self.runs.get(record.key) or Stored(record.key, f"memory-{record.key}", record.state, stamp)
+        before = self.runs.get(record.key) or TrackedRun(record.key, f"memory-{record.key}", record.state, stamp)
         stored = replace(
             before,
             state=record.state,
@@ -51,7 +51,7 @@ class MemoryStore:
         self.runs[record.key] = stored
         return stored
 
-    def label(self, stored: Stored, labels: Mapping[str, str]) -> None:
+    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         self.runs[stored.key] = replace(stored, labels={**stored.labels, **labels})
 
     def forget(self, record: Record) -> None:

@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.tracking.record import RecordError, forbidden
+from harness.tracking.record import RecordError, permission_message
 
 
 @dataclass(frozen=True)
-class Point:
+class MetricPoint:
     """The metrics that a run has reported after one of its updates."""
 
     time_unix_ms: int
@@ -39,19 +39,19 @@ class MetricLog:
     def append(self, step: int, metrics: dict[str, float]) -> None:
         self._append({"time_unix_ms": time.time_ns() // 1_000_000, "step": step, "metrics": metrics})
 
-    def read(self) -> list[Point]:
+    def read(self) -> list[MetricPoint]:
         """Return all valid entries; entries marked as invalid and an incomplete last line are left out."""
         return self.history()[0]
 
-    def history(self) -> tuple[list[Point], int]:
+    def history(self) -> tuple[list[MetricPoint], int]:
         """Return the valid entries, and how many times earlier entries were marked as invalid."""
         try:
             lines = self.path.read_bytes().split(b"\n")[:-1]
         except FileNotFoundError:
             return [], 0
         except PermissionError:
-            raise RecordError(forbidden(self.path)) from None
-        points: list[Point] = []
+            raise RecordError(permission_message(self.path)) from None
+        points: list[MetricPoint] = []
         forgotten = 0
         for number, line in enumerate(lines, 1):
             try:
@@ -60,7 +60,7 @@ class MetricLog:
                     points = [point for point in points if point.step <= raw["dropped_after"]]
                     forgotten += 1
                 else:
-                    points.append(Point(int(raw["time_unix_ms"]), int(raw["step"]), dict(raw["metrics"])))
+                    points.append(MetricPoint(int(raw["time_unix_ms"]), int(raw["step"]), dict(raw["metrics"])))
             except (KeyError, TypeError, ValueError):
                 raise RecordError(f"{self.path}:{number} is not a valid metric; delete this line to continue") from None
         return points, forgotten

@@ -28,32 +28,32 @@ from mlflow.tracking import MlflowClient
 from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
-from harness.core.redaction import masked
+from harness.core.redaction import mask_secrets
 from harness.tracking import mlflow_tags, store
-from harness.tracking.metric_log import Point
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.store import EXPERIMENT, Stored, StoreError
+from harness.tracking.store import EXPERIMENT_NAME, TrackedRun, TrackingError
 
-BATCH = 1000  # MLflow accepts at most this many metrics in a call
-PARAMS = 100
+METRICS_PER_CALL = 1000  # MLflow accepts at most this many metrics in a call
+PARAMS_PER_CALL = 100
 # the number of parallel searches, which save time if the server is far away
-SEARCHES = 8
+PARALLEL_SEARCHES = 8
 # for at least this many keys, searching for each key takes longer than listing ten thousand runs
-MANY = 1000
+LIST_ALL_FROM_KEYS = 1000
 # the number of runs to request at once, so that the server can answer within ten seconds
-PAGE = 200
-OLDEST = ("attributes.start_time ASC",)
-LATEST = ("attributes.start_time DESC",)
+RUNS_PER_PAGE = 200
+OLDEST_FIRST = ("attributes.start_time ASC",)
+LATEST_FIRST = ("attributes.start_time DESC",)
 # the number of attempts to send a run while another sweep is creating or deleting it
-ATTEMPTS = 3
+PUT_ATTEMPTS = 3
 # MLflow uses this error code for deleted runs, and for other errors too
-DISTURBED = "INVALID_PARAMETER_VALUE"
+DELETED_RUN_ERROR = "INVALID_PARAMETER_VALUE"
 # the largest number of runs with the same key that a search returns
-DOUBLES = 10
+MAX_DUPLICATES = 10
 # the number that identifies our lock in PostgreSQL; no other program should use this number
-LOCK = 5_716_093
-REFUSALS = (401, 403)
-ACCOUNT = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
+POSTGRES_LOCK_ID = 5_716_093
+REFUSED_STATUS_CODES = (401, 403)
+ACCOUNT_REMEDY = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
 # MLflow's status for a run that has ended in each state
 _STATUS = {
     "running": "KILLED",  # a search has stopped the run
@@ -68,14 +68,14 @@ class MlflowStore:
     """The runs in the experiment `byol-tables` of an MLflow server or database."""
 
     def __init__(self, uri: str) -> None:
-        _quiet()
+        _silence_logs()
         self.uri = uri
         # where MLflow keeps files that users attach to runs; None lets the server choose
         self._artifacts: str | None = None
         if uri.startswith("sqlite:///") and "?" not in uri:
             folder = Path(uri.removeprefix("sqlite:///")).absolute().parent
             folder.mkdir(parents=True, exist_ok=True)
-            self._artifacts = str(folder / store.ARTIFACTS)
+            self._artifacts = str(folder / store.ARTIFACTS_FOLDER)
         self._client: Any = None
         self._experiment = ""
 
@@ -83,7 +83,7 @@ class MlflowStore:
         with self._speaking():
             return self._experiment
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         """Find runs by their start times, because a search accepts only one key, but a range of times.
 
         Without start times, search for each key separately, or list all runs if there are many keys.
@@ -92,35 +92,35 @@ class MlflowStore:
         with self._speaking() as client:
             if began.keys() >= set(requested):
                 found = self._started_at(client, sorted({round(began[key] * 1000) for key in requested}))
-            elif len(requested) < MANY:
-                with ThreadPoolExecutor(SEARCHES) as pool:
+            elif len(requested) < LIST_ALL_FROM_KEYS:
+                with ThreadPoolExecutor(PARALLEL_SEARCHES) as pool:
                     searches = pool.map(lambda key: self._runs(client, key, began.get(key)), requested)
                     found = dict(zip(requested, searches, strict=True))
             else:
                 found = self._listed(client, set(requested))
-        chosen = {key: _meant(found.get(key, ()), began.get(key)) for key in requested}
-        return {key: _stored(key, run) for key, run in chosen.items() if run is not None}
+        chosen = {key: _pick_run(found.get(key, ()), began.get(key)) for key in requested}
+        return {key: _parse_run(key, run) for key, run in chosen.items() if run is not None}
 
     def put(
-        self, record: Record, points: Iterable[Point], stamp: str, labels: Mapping[str, str], forgotten: int = 0
-    ) -> Stored:
-        tags, told = {**labels, **mlflow_tags.tags(record, stamp, forgotten)}, list(points)
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+    ) -> TrackedRun:
+        tags, told = {**labels, **mlflow_tags.run_tags(record, stamp, forgotten)}, list(points)
         with self._speaking() as client:
-            for left in reversed(range(ATTEMPTS)):
+            for left in reversed(range(PUT_ATTEMPTS)):
                 try:
                     run_id = self._put(client, record, told, tags, forgotten)
                     break
                 except MlflowException as error:
-                    if error.error_code != DISTURBED or not left:
+                    if error.error_code != DELETED_RUN_ERROR or not left:
                         raise
         results, flags = dict(record.results), dict(record.flags)
-        return Stored(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment)
+        return TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment)
 
     def _put(
-        self, client: Any, record: Record, points: Sequence[Point], tags: Mapping[str, str], forgotten: int
+        self, client: Any, record: Record, points: Sequence[MetricPoint], tags: Mapping[str, str], forgotten: int
     ) -> str:
         run = self._only_run(client, record)
-        if run is not None and not _still_holds(run, record, forgotten):
+        if run is not None and not _is_still_valid(run, record, forgotten):
             # MLflow cannot remove single metrics from a run, so the whole run is deleted and sent again
             client.delete_run(run.info.run_id)
             run = None
@@ -129,19 +129,19 @@ class MlflowStore:
         _log_metrics(client, run_id, record, points)
         for name in run.data.tags.keys() - tags.keys():
             # remove tags that describe an earlier end of the run and are no longer valid
-            if name.startswith(mlflow_tags.ENDING):
+            if name.startswith(mlflow_tags.OUTCOME_TAG_PREFIXES):
                 client.delete_tag(run_id, name)
         if record.ended_unix_s is None:
             client.update_run(run_id, status="RUNNING")
         else:
             client.set_terminated(run_id, _STATUS[record.state], round(record.ended_unix_s * 1000))
         # these tags are sent last, because they mark the run as complete
-        client.log_batch(run_id, tags=_run_tags(tags))
+        client.log_batch(run_id, tags=_as_run_tags(tags))
         return run_id
 
-    def label(self, stored: Stored, labels: Mapping[str, str]) -> None:
+    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         with self._speaking() as client:
-            client.log_batch(stored.run_id, tags=_run_tags(labels))
+            client.log_batch(stored.run_id, tags=_as_run_tags(labels))
 
     def forget(self, record: Record) -> None:
         with self._speaking() as client:
@@ -153,21 +153,21 @@ class MlflowStore:
         client.create_run(
             self._experiment,
             start_time=round(record.started_unix_s * 1000),
-            tags={mlflow_tags.KEY: record.key} | {name: tags[name] for name in mlflow_tags.BEGINNING},
-            run_name=tags.get(mlflow_tags.NAME, f"{record.kind}-{record.key}"),
+            tags={mlflow_tags.KEY_TAG: record.key} | {name: tags[name] for name in mlflow_tags.CREATION_TAGS},
+            run_name=tags.get(mlflow_tags.NAME_TAG, f"{record.kind}-{record.key}"),
         )
         run = self._only_run(client, record)
-        if run is None or any(run.data.tags.get(name) != tags[name] for name in mlflow_tags.BEGINNING):
+        if run is None or any(run.data.tags.get(name) != tags[name] for name in mlflow_tags.CREATION_TAGS):
             raise MlflowException.invalid_parameter_value(f"another process is also sending {record.key}")
-        params = [Param(name, value) for name, value in mlflow_tags.parameters(record.spec)]
-        for start in range(0, len(params), PARAMS):
-            client.log_batch(run.info.run_id, params=params[start : start + PARAMS])
+        params = [Param(name, value) for name, value in mlflow_tags.run_parameters(record.spec)]
+        for start in range(0, len(params), PARAMS_PER_CALL):
+            client.log_batch(run.info.run_id, params=params[start : start + PARAMS_PER_CALL])
         return run
 
     def _only_run(self, client: Any, record: Record) -> Run | None:
         """Return the MLflow run that belongs to a record, and delete duplicates that other processes have created."""
         found = self._runs(client, record.key, record.started_unix_s)
-        run = _meant(found, record.started_unix_s)
+        run = _pick_run(found, record.started_unix_s)
         for other in found:
             if other is not run:
                 client.delete_run(other.info.run_id)
@@ -180,18 +180,18 @@ class MlflowStore:
         the first time that is still open. If a page contains mostly other runs, the next page is smaller.
         """
         found: dict[str, list[Run]] = {}
-        requested, first, size = set(times_unix_ms), 0, min(PAGE, 2 * len(times_unix_ms))
+        requested, first, size = set(times_unix_ms), 0, min(RUNS_PER_PAGE, 2 * len(times_unix_ms))
         while first < len(times_unix_ms):
             earliest, latest = times_unix_ms[first], times_unix_ms[-1]
             condition = f"attributes.start_time >= {earliest} AND attributes.start_time <= {latest}"
-            page = client.search_runs([self._experiment], condition, max_results=size, order_by=list(OLDEST))
+            page = client.search_runs([self._experiment], condition, max_results=size, order_by=list(OLDEST_FIRST))
             # more runs may have the same start time as the last one of a full page
             end = page[-1].info.start_time if len(page) == size else math.inf
             own = [run for run in page if run.info.start_time in requested and run.info.start_time < end]
             for run in own:
-                found.setdefault(run.data.tags.get(mlflow_tags.KEY), []).append(run)
+                found.setdefault(run.data.tags.get(mlflow_tags.KEY_TAG), []).append(run)
             first = bisect.bisect_left(times_unix_ms, end)
-            size = 2 * size if end == earliest else min(PAGE, 2 * len(own) + 2)
+            size = 2 * size if end == earliest else min(RUNS_PER_PAGE, 2 * len(own) + 2)
         return found
 
     def _listed(self, client: Any, requested: set[str]) -> dict[str, list[Run]]:
@@ -199,9 +199,11 @@ class MlflowStore:
         found: dict[str, list[Run]] = {}
         token = None
         while True:
-            page = client.search_runs([self._experiment], max_results=PAGE, order_by=list(OLDEST), page_token=token)
+            page = client.search_runs(
+                [self._experiment], max_results=RUNS_PER_PAGE, order_by=list(OLDEST_FIRST), page_token=token
+            )
             for run in page:
-                key = run.data.tags.get(mlflow_tags.KEY)
+                key = run.data.tags.get(mlflow_tags.KEY_TAG)
                 if key in requested:
                     found.setdefault(key, []).append(run)
             token = page.token
@@ -210,19 +212,21 @@ class MlflowStore:
 
     def _runs(self, client: Any, key: str, began: float | None) -> list[Run]:
         """Return the latest runs with a key; if `began` is given, return only runs that started at this time."""
-        condition = f"tags.`{mlflow_tags.KEY}` = '{key}'"
+        condition = f"tags.`{mlflow_tags.KEY_TAG}` = '{key}'"
         if began is not None:
-            condition += f" AND tags.`{mlflow_tags.STARTED}` = '{began!r}'"
-        found: list[Run] = client.search_runs([self._experiment], condition, max_results=DOUBLES, order_by=list(LATEST))
+            condition += f" AND tags.`{mlflow_tags.STARTED_TAG}` = '{began!r}'"
+        found: list[Run] = client.search_runs(
+            [self._experiment], condition, max_results=MAX_DUPLICATES, order_by=list(LATEST_FIRST)
+        )
         return found
 
     @contextmanager
     def _speaking(self) -> Iterator[Any]:
         try:
             if self._client is None:
-                with _alone(self.uri):
+                with _schema_lock(self.uri):
                     client = MlflowClient(self.uri)
-                    self._experiment = _experiment(client, self._artifacts)
+                    self._experiment = _get_or_create_experiment(client, self._artifacts)
                 self._client = client
             yield self._client
         except (
@@ -230,11 +234,13 @@ class MlflowStore:
             SQLAlchemyError,
             ImportError,
         ) as error:  # an ImportError means that the driver for the database is missing
-            if isinstance(error, MlflowException) and error.get_http_status_code() in REFUSALS:
-                raise StoreError(f"MLflow at {masked(self.uri)} refuses this account: {ACCOUNT}") from error
+            if isinstance(error, MlflowException) and error.get_http_status_code() in REFUSED_STATUS_CODES:
+                raise TrackingError(
+                    f"MLflow at {mask_secrets(self.uri)} refuses this account: {ACCOUNT_REMEDY}"
+                ) from error
             # hide passwords before shortening the text
-            reason = textwrap.shorten(masked(_database_error(error)), 120, placeholder=" ...")
-            raise StoreError(f"MLflow at {masked(self.uri)} does not answer: {reason}") from error
+            reason = textwrap.shorten(mask_secrets(_database_error(error)), 120, placeholder=" ...")
+            raise TrackingError(f"MLflow at {mask_secrets(self.uri)} does not answer: {reason}") from error
 
 
 def _database_error(error: BaseException) -> BaseException:
@@ -248,7 +254,7 @@ def _database_error(error: BaseException) -> BaseException:
 
 
 @contextmanager
-def _alone(uri: str) -> Iterator[None]:
+def _schema_lock(uri: str) -> Iterator[None]:
     """Keep other processes from creating the tables of the database while this context is active.
 
     MLflow's own lock only works between processes on the same machine. If a PostgreSQL server does not answer, this
@@ -261,21 +267,21 @@ def _alone(uri: str) -> Iterator[None]:
     with engine.begin() as connection:
         # wait at most 60 s for the lock, because its owner may have lost the connection
         connection.execute(text("SET LOCAL lock_timeout = '60s'"))
-        connection.execute(text("SELECT pg_advisory_xact_lock(:lock)"), {"lock": LOCK})
+        connection.execute(text("SELECT pg_advisory_xact_lock(:lock)"), {"lock": POSTGRES_LOCK_ID})
         if not connection.scalar(text("SELECT to_regclass('alembic_version')")):
             yield
             return
     yield  # the tables exist already, so no lock is needed
 
 
-def _experiment(client: Any, artifacts: str | None) -> str:
+def _get_or_create_experiment(client: Any, artifacts: str | None) -> str:
     """Return the id of our experiment, and create the experiment if necessary."""
-    known = client.get_experiment_by_name(EXPERIMENT)
+    known = client.get_experiment_by_name(EXPERIMENT_NAME)
     if known is None:
         try:
-            made: str = client.create_experiment(EXPERIMENT, artifacts)
+            made: str = client.create_experiment(EXPERIMENT_NAME, artifacts)
         except MlflowException:
-            known = client.get_experiment_by_name(EXPERIMENT)
+            known = client.get_experiment_by_name(EXPERIMENT_NAME)
             if known is None:
                 raise
         else:
@@ -283,26 +289,26 @@ def _experiment(client: Any, artifacts: str | None) -> str:
     return str(known.experiment_id)
 
 
-def _meant(runs: Sequence[Run], began: float | None) -> Run | None:
-    run_id = mlflow_tags.meant([(run.info.run_id, run.data.tags) for run in runs], began)
+def _pick_run(runs: Sequence[Run], began: float | None) -> Run | None:
+    run_id = mlflow_tags.pick_mlflow_run([(run.info.run_id, run.data.tags) for run in runs], began)
     return next((run for run in runs if run.info.run_id == run_id), None)
 
 
-def _stored(key: str, run: Run) -> Stored:
-    return mlflow_tags.stored(key, run.info.run_id, run.info.experiment_id, run.data.tags, run.data.metrics)
+def _parse_run(key: str, run: Run) -> TrackedRun:
+    return mlflow_tags.parse_mlflow_run(key, run.info.run_id, run.info.experiment_id, run.data.tags, run.data.metrics)
 
 
-def _run_tags(tags: Mapping[str, str]) -> list[RunTag]:
+def _as_run_tags(tags: Mapping[str, str]) -> list[RunTag]:
     return [RunTag(name, value) for name, value in tags.items()]
 
 
-def _still_holds(run: Run, record: Record, forgotten: int) -> bool:
+def _is_still_valid(run: Run, record: Record, forgotten: int) -> bool:
     """Return whether everything that MLflow has stored for a run is still valid, so that new data can be added."""
     if run.data.tags.get("harness.forgotten", "0") != str(forgotten):
         return False
-    costs = {f"{mlflow_tags.COST}{name}": value for name, value in record.cost.items()}
-    held = {name: value for name, value in run.data.metrics.items() if name.startswith(mlflow_tags.COST)}
-    told, ours = {**_stored(record.key, run).results, **held}, {**record.results, **costs}
+    costs = {f"{mlflow_tags.COST_PREFIX}{name}": value for name, value in record.cost.items()}
+    held = {name: value for name, value in run.data.metrics.items() if name.startswith(mlflow_tags.COST_PREFIX)}
+    told, ours = {**_parse_run(record.key, run).results, **held}, {**record.results, **costs}
     return all(name in ours and _same(value, ours[name]) for name, value in told.items())
 
 
@@ -310,7 +316,7 @@ def _same(one: float, other: float) -> bool:
     return one == other or (math.isnan(one) and math.isnan(other))
 
 
-def _log_metrics(client: Any, run_id: str, record: Record, points: Iterable[Point]) -> None:
+def _log_metrics(client: Any, run_id: str, record: Record, points: Iterable[MetricPoint]) -> None:
     """Send the metrics of a run's training, its results and its costs.
 
     The names of results and costs begin with `result.` and `cost.`, because a metric of the training may have the same
@@ -320,13 +326,13 @@ def _log_metrics(client: Any, run_id: str, record: Record, points: Iterable[Poin
         Metric(name, value, point.time_unix_ms, point.step) for point in points for name, value in point.metrics.items()
     ]
     ended = round((record.ended_unix_s or record.started_unix_s) * 1000)
-    metrics += [Metric(f"{mlflow_tags.RESULT}{name}", value, ended, 0) for name, value in record.results.items()]
-    metrics += [Metric(f"{mlflow_tags.COST}{name}", value, ended, 0) for name, value in record.cost.items()]
-    for start in range(0, len(metrics), BATCH):
-        client.log_batch(run_id, metrics=metrics[start : start + BATCH])
+    metrics += [Metric(f"{mlflow_tags.RESULT_PREFIX}{name}", value, ended, 0) for name, value in record.results.items()]
+    metrics += [Metric(f"{mlflow_tags.COST_PREFIX}{name}", value, ended, 0) for name, value in record.cost.items()]
+    for start in range(0, len(metrics), METRICS_PER_CALL):
+        client.log_batch(run_id, metrics=metrics[start : start + METRICS_PER_CALL])
 
 
-def _quiet() -> None:
+def _silence_logs() -> None:
     """Turn off the log messages of alembic, MLflow and SQLAlchemy, because this module reports errors itself."""
     for name in ("alembic", "mlflow", "sqlalchemy"):
         logging.getLogger(name).setLevel(logging.CRITICAL)

@@ -9,38 +9,38 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from harness.specs.run_key import by_dotted_name
-from harness.tracking.record import FINISHED, Record
-from harness.tracking.store import Stored
+from harness.tracking.record import FINISHED_STATES, Record
+from harness.tracking.store import TrackedRun
 
-KEY = "harness.key"
+KEY_TAG = "harness.key"
 # MLflow's own tag for the name of a run
-NAME = "mlflow.runName"
-STARTED = "harness.started"
-_DIGEST = "harness.digest"
-_STATE = "harness.state"
-INFINITE = sys.float_info.max  # MLflow stores an infinite number as the largest floating-point number
-RESULT = "result."
-COST = "cost."
+NAME_TAG = "mlflow.runName"
+STARTED_TAG = "harness.started"
+_DIGEST_TAG = "harness.digest"
+_STATE_TAG = "harness.state"
+MLFLOW_INFINITY = sys.float_info.max  # MLflow stores an infinite number as the largest floating-point number
+RESULT_PREFIX = "result."
+COST_PREFIX = "cost."
 # the tags that are set when a run is created in MLflow
-BEGINNING = (STARTED, "harness.forgotten")
+CREATION_TAGS = (STARTED_TAG, "harness.forgotten")
 # the beginnings of the names of tags that only some finished runs have
-ENDING = ("harness.error", "harness.selection", "harness.flag.")
-_FLAG = "harness.flag."
+OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", "harness.flag.")
+_FLAG_PREFIX = "harness.flag."
 
 
-def tags(record: Record, stamp: str, forgotten: int) -> dict[str, str]:
+def run_tags(record: Record, stamp: str, forgotten: int) -> dict[str, str]:
     told = {
         "harness.kind": record.kind,
-        _STATE: record.state,
-        _DIGEST: _digest(record.state, record.results, record.flags),
+        _STATE_TAG: record.state,
+        _DIGEST_TAG: _digest(record.state, record.results, record.flags),
         "harness.seed": str(record.spec.get("seed", "")),
         "harness.commit": record.commit,
         "harness.code": record.code,
-        STARTED: repr(record.started_unix_s),
+        STARTED_TAG: repr(record.started_unix_s),
         "harness.forgotten": str(forgotten),
         "harness.stamp": stamp,
     }
-    told.update({f"{_FLAG}{flag}": str(value).lower() for flag, value in record.flags.items()})
+    told.update({f"{_FLAG_PREFIX}{flag}": str(value).lower() for flag, value in record.flags.items()})
     if record.selection:
         told["harness.selection"] = ", ".join(f"{what}={value}" for what, value in record.selection.items())[:4900]
     if record.error:
@@ -48,43 +48,49 @@ def tags(record: Record, stamp: str, forgotten: int) -> dict[str, str]:
     return told
 
 
-def stored(key: str, run_id: str, experiment: str, told: Mapping[str, str], metrics: Mapping[str, float]) -> Stored:
+def parse_mlflow_run(
+    key: str, run_id: str, experiment: str, told: Mapping[str, str], metrics: Mapping[str, float]
+) -> TrackedRun:
     """Convert the tags and the last metrics of a run in MLflow to the form in which reports use them."""
     results = {
-        metric.removeprefix(RESULT): _number(value) for metric, value in metrics.items() if metric.startswith(RESULT)
+        metric.removeprefix(RESULT_PREFIX): _restore_infinity(value)
+        for metric, value in metrics.items()
+        if metric.startswith(RESULT_PREFIX)
     }
-    flags = {tag.removeprefix(_FLAG): value == "true" for tag, value in told.items() if tag.startswith(_FLAG)}
-    state, stamp = told.get(_STATE, "running"), told.get("harness.stamp", "")
-    intact = told.get(_DIGEST) == _digest(state, results, flags)
-    return Stored(key, run_id, state, stamp, results, flags, dict(told), experiment, intact)
+    flags = {
+        tag.removeprefix(_FLAG_PREFIX): value == "true" for tag, value in told.items() if tag.startswith(_FLAG_PREFIX)
+    }
+    state, stamp = told.get(_STATE_TAG, "running"), told.get("harness.stamp", "")
+    intact = told.get(_DIGEST_TAG) == _digest(state, results, flags)
+    return TrackedRun(key, run_id, state, stamp, results, flags, dict(told), experiment, intact)
 
 
-def _number(value: float) -> float:
-    return math.copysign(math.inf, value) if abs(value) >= INFINITE else value
+def _restore_infinity(value: float) -> float:
+    return math.copysign(math.inf, value) if abs(value) >= MLFLOW_INFINITY else value
 
 
 def _digest(state: str, results: Mapping[str, float], flags: Mapping[str, bool]) -> str:
     """Return a hash of all values that reports use, by which a report notices if numbers were changed in MLflow."""
     # adding 0.0 turns -0.0 into 0.0, so that both give the same hash
-    numbers = sorted((name, repr(_number(value) + 0.0)) for name, value in results.items())
+    numbers = sorted((name, repr(_restore_infinity(value) + 0.0)) for name, value in results.items())
     return hashlib.sha256(repr((state, numbers, sorted(flags.items()))).encode()).hexdigest()[:16]
 
 
-def meant(runs: Iterable[tuple[str, Mapping[str, str]]], began: float | None) -> str | None:
+def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], began: float | None) -> str | None:
     """Choose one of several MLflow runs with the same key, given their ids and tags, and return its id.
 
     If two processes have sent the same run at the same time, MLflow may contain it twice. If two copies of a run have
     the same start time, the copy with the smaller id is chosen.
     """
     if began is not None:
-        return min((run for run, told in runs if told.get(STARTED) == repr(began)), default=None)
+        return min((run for run, told in runs if told.get(STARTED_TAG) == repr(began)), default=None)
 
     def place(run: tuple[str, Mapping[str, str]]) -> tuple[bool, float, str]:
-        return run[1].get(_STATE) not in FINISHED, -float(run[1].get(STARTED, 0.0)), run[0]
+        return run[1].get(_STATE_TAG) not in FINISHED_STATES, -float(run[1].get(STARTED_TAG, 0.0)), run[0]
 
     return min(runs, key=place, default=("", {}))[0] or None
 
 
-def parameters(spec: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def run_parameters(spec: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the name and value of each setting in a spec, in a form and length that MLflow accepts."""
     return ((name, str(value)[:6000]) for name, value in by_dotted_name(spec))

@@ -8,21 +8,21 @@ from typing import Any, Literal
 
 from harness.core.errors import ConfigError
 
-State = Literal["running", "done", "failed", "diverged", "retired"]
-FINISHED: tuple[State, ...] = ("done", "diverged")
+RunState = Literal["running", "done", "failed", "diverged", "retired"]
+FINISHED_STATES: tuple[RunState, ...] = ("done", "diverged")
 
 
 class RecordError(ConfigError):
     """Raised if a record cannot be read or is invalid; the message names the file and says what to do."""
 
 
-def forbidden(path: Path) -> str:
+def permission_message(path: Path) -> str:
     """Return an error message for a file in a run's folder that this user may not read."""
     return f"{path} cannot be read by this user; ask its owner to run `chmod -R a+rX {path.parent}`"
 
 
 @dataclass(frozen=True)
-class Origin:
+class CodeVersion:
     """The code that computed a run or a part of it: the commit of the checkout, and a digest of the code that was used.
 
     `code`, the digest, is empty in the records of earlier versions.
@@ -48,11 +48,11 @@ class Record:
 
     key: str
     kind: str
-    state: State
+    state: RunState
     spec: dict[str, Any]
     commit: str
     code: str = ""
-    earlier: tuple[Origin, ...] = ()
+    earlier: tuple[CodeVersion, ...] = ()
     environment: dict[str, Any]
     started_unix_s: float
     ended_unix_s: float | None = None
@@ -65,17 +65,17 @@ class Record:
     losses: int = 0
 
     @property
-    def origins(self) -> tuple[Origin, ...]:
+    def code_versions(self) -> tuple[CodeVersion, ...]:
         """Return every version of the code that has worked on the run, in order and without repetitions."""
-        return tuple(dict.fromkeys((*self.earlier, Origin(self.commit, self.code))))
+        return tuple(dict.fromkeys((*self.earlier, CodeVersion(self.commit, self.code))))
 
     @property
-    def held_out(self) -> dict[str, float]:
+    def held_out_score(self) -> dict[str, float]:
         """Return the held-out score of the candidate that an evaluation has chosen, by the name of the metric."""
         choice = self.selection
         scores = dict(zip(choice.get("candidates", ()), choice.get("scores", ()), strict=False))
         score = scores.get(choice.get("chosen"))
         return {} if score is None else {choice["metric"]: score}
 
-    def ended(self, state: State, ended_unix_s: float, **changes: Any) -> Record:
+    def with_end(self, state: RunState, ended_unix_s: float, **changes: Any) -> Record:
         return replace(self, state=state, ended_unix_s=ended_unix_s, **changes)

@@ -7,10 +7,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
-from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import Store, Stored
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackedRun, TrackingStore
 
 
 class Results(Protocol):
@@ -21,7 +21,7 @@ class Results(Protocol):
         """Return the address of the MLflow server or database from which the results come."""
         ...
 
-    def find(self, keys: Iterable[str]) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         """Return the requested runs that exist, by key; all numbers of a report come from these runs."""
         ...
 
@@ -32,7 +32,7 @@ class Results(Protocol):
         """
         ...
 
-    def curve(self, key: str) -> list[Point]:
+    def curve(self, key: str) -> list[MetricPoint]:
         """Return the metrics that a run has reported during training, in order."""
         ...
 
@@ -41,19 +41,19 @@ class Results(Protocol):
         ...
 
 
-def runs_page(uri: str, experiment: str) -> str:
+def mlflow_runs_url(uri: str, experiment: str) -> str:
     """Return the address of the page on which an MLflow server lists the runs of an experiment."""
     return f"{uri.rstrip('/')}/#/experiments/{experiment}/runs"
 
 
-def link(uri: str, stored: Stored) -> str:
+def mlflow_run_url(uri: str, stored: TrackedRun) -> str:
     """Return the address of the page on which MLflow shows a run; empty if there is no server."""
     if not uri.startswith(("http://", "https://")) or not stored.experiment:
         return ""
-    return f"{runs_page(uri, stored.experiment)}/{stored.run_id}"
+    return f"{mlflow_runs_url(uri, stored.experiment)}/{stored.run_id}"
 
 
-class Live:
+class LiveResults:
     """Reads results from MLflow and from the folder of runs.
 
     Each run is looked up only once, so that a report never mixes earlier and later results of the same run. Only runs
@@ -61,20 +61,22 @@ class Live:
     runs that have just been looked up.
     """
 
-    def __init__(self, store: Store, runs: Runs | None, known: Mapping[str, Stored] | None = None) -> None:
+    def __init__(
+        self, store: TrackingStore, runs: RunsFolder | None, known: Mapping[str, TrackedRun] | None = None
+    ) -> None:
         self._store = store
         self._runs = runs
-        self._seen: dict[str, Stored | None] = dict(known or {})
+        self._seen: dict[str, TrackedRun | None] = dict(known or {})
 
     @property
     def uri(self) -> str:
         return self._store.uri
 
-    def find(self, keys: Iterable[str]) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = list(dict.fromkeys(keys))
         unseen = [key for key in requested if key not in self._seen]
         if unseen:
-            began = None if self._runs is None else self._runs.began(unseen)
+            began = None if self._runs is None else self._runs.start_times(unseen)
             found = self._store.find(unseen if began is None else began, began)
             self._seen.update({key: found.get(key) for key in unseen})
         return {key: stored for key in requested if (stored := self._seen[key]) is not None}
@@ -84,10 +86,10 @@ class Live:
             return None if self._runs is None else self._runs.read(key)
         return None
 
-    def curve(self, key: str) -> list[Point]:
+    def curve(self, key: str) -> list[MetricPoint]:
         with suppress(OSError, RecordError):
-            return [] if self._runs is None else MetricLog(self._runs.folder(key) / "spool.jsonl").read()
+            return [] if self._runs is None else MetricLog(self._runs.attempt_folder(key) / "spool.jsonl").read()
         return []
 
     def folder(self, key: str) -> Path | None:
-        return None if self._runs is None else self._runs.folder(key)
+        return None if self._runs is None else self._runs.attempt_folder(key)

@@ -20,17 +20,17 @@ from typing import Any, BinaryIO
 from harness.config.yaml_document import shown
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, structure
-from harness.core.redaction import masked
-from harness.tracking.metric_log import Point
+from harness.core.from_dict import StructureError, from_dict
+from harness.core.redaction import mask_secrets
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.results import Results
 from harness.tracking.sqlite_store import PREFIX
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
-FORM = 1  # version of the file format; increase it when older code would misunderstand the file
-_HEAD = ("form", "commit", "uri", "runs")
-_ZIPPED = b"\x1f\x8b"
+FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
+_HEADER_FIELDS = ("form", "commit", "uri", "runs")
+_GZIP_MAGIC = b"\x1f\x8b"
 _NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSON does not have
 
 
@@ -42,7 +42,7 @@ class ResultsFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        raw = _parsed(path)
+        raw = _read_checked(path)
         self.commit: str = raw["commit"]
         self._uri: str = raw["uri"]
         self._runs: dict[str, dict[str, Any]] = raw["runs"]
@@ -54,15 +54,15 @@ class ResultsFile:
     def keys(self) -> list[str]:
         return list(self._runs)
 
-    def find(self, keys: Iterable[str]) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = {key: self._part(key, "stored") for key in keys}
-        return {key: self._as(Stored, key, "stored", told) for key, told in requested.items() if told is not None}
+        return {key: self._as(TrackedRun, key, "stored", told) for key, told in requested.items() if told is not None}
 
     def record(self, key: str) -> Record | None:
         told = self._part(key, "record")
         return None if told is None else self._as(Record, key, "record", told)
 
-    def curve(self, key: str) -> list[Point]:
+    def curve(self, key: str) -> list[MetricPoint]:
         told = self._part(key, "curve")
         try:
             return [] if told is None else list(_points(told))
@@ -79,7 +79,7 @@ class ResultsFile:
 
     def _as(self, cls: type[Any], key: str, part: str, told: object) -> Any:
         try:
-            return structure(cls, told)
+            return from_dict(cls, told)
         except StructureError as error:
             raise ConfigError(f"{shown(self._path)}: runs.{key}.{part}.{error}; export the results again") from None
 
@@ -91,8 +91,8 @@ def write_results_file(path: Path, results: Results, keys: Iterable[str], commit
     """
     requested = sorted(set(keys))
     found = results.find(requested)
-    runs = {key: run for key in requested if (run := _run(key, found.get(key), results))}
-    head = {"form": FORM, "commit": commit, "uri": _elsewhere(results.uri)}
+    runs = {key: run for key in requested if (run := _export_run(key, found.get(key), results))}
+    head = {"form": FORMAT_VERSION, "commit": commit, "uri": _public_uri(results.uri)}
 
     def write(file: BinaryIO) -> None:
         zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)
@@ -107,15 +107,15 @@ def write_results_file(path: Path, results: Results, keys: Iterable[str], commit
     return len(runs)
 
 
-def _elsewhere(uri: str) -> str:
+def _public_uri(uri: str) -> str:
     """Return the address of an MLflow server or database without private parts, for an exported file.
 
     For a database file, return only the file's name, because the path may contain the name of the user.
     """
-    return f"{PREFIX}{Path(uri).name}" if uri.startswith(PREFIX) else masked(uri)
+    return f"{PREFIX}{Path(uri).name}" if uri.startswith(PREFIX) else mask_secrets(uri)
 
 
-def _run(key: str, stored: Stored | None, results: Results) -> dict[str, Any]:
+def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[str, Any]:
     """Return everything that is known about a run, except for tags, which only users of MLflow's web interface need."""
     record, points = results.record(key), results.curve(key)
     told: dict[str, Any] = {}
@@ -126,10 +126,10 @@ def _run(key: str, stored: Stored | None, results: Results) -> dict[str, Any]:
         told["record"] = asdict(record)
     if points:
         told["curve"] = _columns(points)
-    return {part: _finite(value) for part, value in told.items()}
+    return {part: _encode_non_finite(value) for part, value in told.items()}
 
 
-def _columns(points: list[Point]) -> dict[str, Any]:
+def _columns(points: list[MetricPoint]) -> dict[str, Any]:
     """Convert the metrics of a run to one list for each metric, so that names are not repeated; null means missing."""
     names = sorted({name for point in points for name in point.metrics})
     return {
@@ -139,27 +139,27 @@ def _columns(points: list[Point]) -> dict[str, Any]:
     }
 
 
-def _points(columns: dict[str, Any]) -> Iterator[Point]:
+def _points(columns: dict[str, Any]) -> Iterator[MetricPoint]:
     metrics = columns["metrics"]
     for row, (time_unix_ms, step) in enumerate(zip(columns["time_unix_ms"], columns["step"], strict=True)):
         told = {name: values[row] for name, values in metrics.items() if values[row] is not None}
         if not all(isinstance(number, int | float) for number in (time_unix_ms, step, *told.values())):
             raise TypeError("a curve has a value that is not a number")
-        yield Point(time_unix_ms, step, told)
+        yield MetricPoint(time_unix_ms, step, told)
 
 
-def _finite(value: Any) -> Any:
+def _encode_non_finite(value: Any) -> Any:
     """Return a copy of `value` in which NaN and infinite numbers are written as in {"not_finite": "nan"}."""
     if isinstance(value, float) and not math.isfinite(value):
         return {_NOT_FINITE: repr(value)}
     if isinstance(value, dict):
-        return {str(name): _finite(item) for name, item in value.items()}
+        return {str(name): _encode_non_finite(item) for name, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_finite(item) for item in value]
+        return [_encode_non_finite(item) for item in value]
     return value
 
 
-def _number(told: dict[str, Any]) -> Any:
+def _decode_non_finite(told: dict[str, Any]) -> Any:
     return float(told[_NOT_FINITE]) if told.keys() == {_NOT_FINITE} else told
 
 
@@ -169,31 +169,31 @@ def _json(value: Any) -> str:
 
 def _digest(run: dict[str, Any]) -> str:
     """Return a hash of everything that the file contains about a run, by which damaged data is recognised."""
-    return hashlib.sha256(_json(_finite({part: run[part] for part in run if part != "digest"})).encode()).hexdigest()[
-        :16
-    ]
+    return hashlib.sha256(
+        _json(_encode_non_finite({part: run[part] for part in run if part != "digest"})).encode()
+    ).hexdigest()[:16]
 
 
-def _parsed(path: Path) -> dict[str, Any]:
+def _read_checked(path: Path) -> dict[str, Any]:
     """Read a results file, and check its format and the hash of every run; raise ConfigError if anything is wrong."""
     where = shown(path)
-    raw = _load(_content(path), where)
+    raw = _parse_json(_read_bytes(path), where)
     if not isinstance(raw, dict) or "form" not in raw:
         raise ConfigError(f"{where} is not a results file; `harness export-results` writes one")
-    if raw["form"] != FORM:
+    if raw["form"] != FORMAT_VERSION:
         raise ConfigError(
-            f"{where} has format {raw['form']}, but this harness reads format {FORM}; use the version that wrote it"
+            f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION}; use the version that wrote it"
         )
-    for name in _HEAD:
+    for name in _HEADER_FIELDS:
         if not isinstance(raw.get(name), dict if name == "runs" else int if name == "form" else str):
             raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")
     for key, run in raw["runs"].items():
-        if not _whole(run):
+        if not _matches_digest(run):
             raise ConfigError(f"{where}: runs.{key}: is damaged, its digest differs; export the results again")
     return raw
 
 
-def _whole(run: object) -> bool:
+def _matches_digest(run: object) -> bool:
     """Return whether the data of a run matches the hash that is stored with it."""
     try:
         return isinstance(run, dict) and run.get("digest") == _digest(run)
@@ -201,9 +201,9 @@ def _whole(run: object) -> bool:
         return False
 
 
-def _load(content: bytes, where: str) -> Any:
+def _parse_json(content: bytes, where: str) -> Any:
     try:
-        return json.loads(content, object_hook=_number)
+        return json.loads(content, object_hook=_decode_non_finite)
     except json.JSONDecodeError as error:
         raise ConfigError(f"{where}:{error.lineno}: not valid JSON: {error.msg}; export the results again") from None
     except RecursionError:
@@ -212,10 +212,10 @@ def _load(content: bytes, where: str) -> Any:
         raise ConfigError(f"{where}: is damaged ({error}); export the results again") from None
 
 
-def _content(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     try:
         content = path.read_bytes()
-        return gzip.decompress(content) if content.startswith(_ZIPPED) else content
+        return gzip.decompress(content) if content.startswith(_GZIP_MAGIC) else content
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
         raise ConfigError(f"{shown(path)}: is damaged ({error}); export the results again") from None
     except OSError as error:

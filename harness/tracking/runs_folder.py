@@ -18,28 +18,28 @@ from dataclasses import asdict
 from pathlib import Path
 
 from harness.core.atomic_write import write_json
-from harness.core.from_dict import structure
-from harness.tracking.record import Record, RecordError, forbidden
+from harness.core.from_dict import from_dict
+from harness.tracking.record import Record, RecordError, permission_message
 
 _KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 # The following constants are names of files and folders.
 # the file in an attempt's folder that contains the record with which the attempt began
-STARTED = "started.json"
+STARTED_FILE = "started.json"
 # the file in an attempt's folder that contains the record with which the attempt ended
-RECORD = "record.json"
+RECORD_FILE = "record.json"
 # an empty file in an attempt's folder which says that a search does not continue the run
-STOPPED_EARLY = "stopped_early"
+STOPPED_EARLY_FILE = "stopped_early"
 # the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
-NETWORK = "network.safetensors"
+NETWORK_FILE = "network.safetensors"
 # the folder in HARNESS_HOME for the results of checking that compilation does not change training updates
-UPDATE_CHECKS = "update_checks"
+UPDATE_CHECKS_FOLDER = "update_checks"
 # the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs
-REHEARSAL = "rehearsal"
+REHEARSAL_FOLDER = "rehearsal"
 # the folder in an encoder's run folder for the features that the encoder has computed for evaluations
-FEATURES = "features"
+FEATURES_FOLDER = "features"
 
 
-class Runs:
+class RunsFolder:
     """The folder of all runs, which must be on storage that all nodes share.
 
     Each run has a folder named after its key.
@@ -48,7 +48,7 @@ class Runs:
     def __init__(self, folder: Path) -> None:
         self.path = folder
 
-    def base(self, key: str) -> Path:
+    def run_folder(self, key: str) -> Path:
         """Return the folder of a run, which contains its spec and its attempts.
 
         Raises RecordError if the key is not valid and might lead to another folder.
@@ -57,14 +57,16 @@ class Runs:
             raise RecordError(f"'{key[:40]}' is not a run key; use letters and digits, such as 0f3ad01f0f63a985")
         return self.path / key
 
-    def folder(self, key: str) -> Path:
+    def attempt_folder(self, key: str) -> Path:
         """Return the folder of the last attempt at a run, which contains the run's results."""
-        return last_attempt(self.base(key))
+        return last_attempt_folder(self.run_folder(key))
 
     def record_file(self, key: str) -> Path:
         """Return the path of the last record of a run; this file need not exist."""
-        folder = self.folder(key)
-        return folder / (RECORD if folder == self.base(key) or os.path.exists(folder / RECORD) else STARTED)
+        folder = self.attempt_folder(key)
+        return folder / (
+            RECORD_FILE if folder == self.run_folder(key) or os.path.exists(folder / RECORD_FILE) else STARTED_FILE
+        )
 
     def read(self, key: str) -> Record | None:
         """Return the record of a run, or None if the run was never started."""
@@ -74,16 +76,16 @@ class Runs:
         except FileNotFoundError:
             return None
         except PermissionError:
-            raise RecordError(forbidden(path)) from None
+            raise RecordError(permission_message(path)) from None
         try:
-            record = structure(Record, json.loads(raw))
+            record = from_dict(Record, json.loads(raw))
         except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
             raise RecordError(f"{path} is not a valid record ({error}); delete its folder to run it again") from None
         if record.key != key:
             raise RecordError(f"{path} is the record of {record.key}; delete its folder to run {key} again")
         return record
 
-    def began(self, keys: Iterable[str], warn: Callable[[str], None] = lambda _: None) -> dict[str, float]:
+    def start_times(self, keys: Iterable[str], warn: Callable[[str], None] = lambda _: None) -> dict[str, float]:
         """Return when each run has started, in Unix seconds; runs that have not started are left out.
 
         `warn` is called with a message for each invalid record. Reports need the start times of thousands of runs, for
@@ -97,7 +99,7 @@ class Runs:
             except FileNotFoundError:
                 continue
             except PermissionError:
-                warn(forbidden(path))
+                warn(permission_message(path))
             except OSError as error:  # shared storage fails now and then
                 warn(f"{path} cannot be read at the moment ({error.strerror}); its run is left out")
             except (LookupError, RecursionError, TypeError, ValueError):
@@ -106,7 +108,7 @@ class Runs:
 
     def write(self, record: Record) -> None:
         """Write the record of a run on which no process works: an imported encoder, or a discarded run."""
-        write_json(self.folder(record.key) / RECORD, asdict(record))
+        write_json(self.attempt_folder(record.key) / RECORD_FILE, asdict(record))
 
     def keys(self) -> list[str]:
         """Return the keys of all runs that were started, except those that this user may not read."""
@@ -116,7 +118,7 @@ class Runs:
         return sorted(name for name in names if os.path.exists(self.record_file(name)))
 
 
-def last_attempt(base: Path) -> Path:
+def last_attempt_folder(base: Path) -> Path:
     """Return the folder of the last attempt at a run, or the folder of the run itself if it contains no attempt."""
     try:
         return max((path for path in base.iterdir() if attempt_number(path)), key=attempt_number, default=base)

@@ -6,30 +6,30 @@ import json
 from typing import TypeVar
 
 from harness.config.method_file import COPY, SOURCES
-from harness.core.atomic_write import write_json, write_whole
+from harness.core.atomic_write import write_atomically, write_json
 from harness.specs.base import Spec
 from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 S = TypeVar("S")
 
 
-def write_spec(runs: Runs, spec: Spec) -> str:
+def write_spec(runs: RunsFolder, spec: Spec) -> str:
     """Write a spec to the folder of its run, where the process that executes the run reads it; return the run's key.
 
     If the run uses a user's own method, the folder also gets a copy of the method's file, which this process has read.
     """
     key = run_key(spec)
-    path = runs.base(key) / "spec.json"
+    path = runs.run_folder(key) / "spec.json"
     if not path.exists():
         if isinstance(spec, Pretrain) and spec.objective.method is not None:
-            write_whole(path.with_name(COPY), SOURCES[spec.objective.method.sha256])
+            write_atomically(path.with_name(COPY), SOURCES[spec.objective.method.sha256])
         write_json(path, plain(spec))
     return key
 
 
-def read_spec(runs: Runs, key: str, of: type[S] = Spec) -> S:  # type: ignore[assignment]  # by default, every kind is accepted
+def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ignore[assignment]  # by default, every kind is accepted
     """Read the spec of a run or encoder; raise an error if it does not belong to the class `of`."""
-    return spec_from(json.loads((runs.base(key) / "spec.json").read_text(encoding="utf-8")), of)
+    return spec_from(json.loads((runs.run_folder(key) / "spec.json").read_text(encoding="utf-8")), of)

@@ -12,11 +12,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from harness.core.redaction import masked
+from harness.core.redaction import mask_secrets
 from harness.tracking import mlflow_tags, store
-from harness.tracking.metric_log import Point
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.store import Store, Stored, StoreError
+from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
 
 if TYPE_CHECKING:
     from harness.tracking.mlflow_store import MlflowStore
@@ -52,7 +52,7 @@ class SqliteStore:
             self._check_writable()
         return self._mlflow().experiment()
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         requested = list(keys)
         if not self._path.exists():
             return {}
@@ -63,16 +63,16 @@ class SqliteStore:
                 known = _schema(database) == SCHEMA
                 found = _read(database, requested, began or {}) if known else {}
         except sqlite3.Error as error:
-            raise StoreError(f"MLflow at {masked(self.uri)} does not answer: {error}") from error
+            raise TrackingError(f"MLflow at {mask_secrets(self.uri)} does not answer: {error}") from error
         return found if known else self._mlflow().find(requested, began)
 
     def put(
-        self, record: Record, points: Iterable[Point], stamp: str, labels: Mapping[str, str], forgotten: int = 0
-    ) -> Stored:
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+    ) -> TrackedRun:
         self._check_writable()
         return self._mlflow().put(record, points, stamp, labels, forgotten)
 
-    def label(self, stored: Stored, labels: Mapping[str, str]) -> None:
+    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         self._check_writable()
         self._mlflow().label(stored, labels)
 
@@ -89,7 +89,7 @@ class SqliteStore:
         # the database's folder must be writable too, because SQLite writes a temporary file to it
         needed = [folder, self._path] if self._path.exists() else [folder]
         if not (folder.is_dir() and all(os.access(one, os.W_OK) for one in needed)):
-            raise StoreError(f"MLflow at {masked(self.uri)} cannot be written")
+            raise TrackingError(f"MLflow at {mask_secrets(self.uri)} cannot be written")
 
     def _mlflow(self) -> MlflowStore:
         if self._writer is None:
@@ -107,10 +107,10 @@ def _schema(database: sqlite3.Connection) -> str | None:
     return None if row is None else str(row[0])
 
 
-def _read(database: sqlite3.Connection, keys: list[str], began: Mapping[str, float]) -> dict[str, Stored]:
+def _read(database: sqlite3.Connection, keys: list[str], began: Mapping[str, float]) -> dict[str, TrackedRun]:
     # for each run key, the id of every MLflow run and of its experiment
     with_key: defaultdict[str, dict[str, str]] = defaultdict(dict)
-    for key, run, experiment in database.execute(_RUNS, (mlflow_tags.KEY, json.dumps(keys), store.EXPERIMENT)):
+    for key, run, experiment in database.execute(_RUNS, (mlflow_tags.KEY_TAG, json.dumps(keys), store.EXPERIMENT_NAME)):
         with_key[key][run] = str(experiment)
     tags: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for run, name, text in database.execute(_TAGS, (json.dumps([run for runs in with_key.values() for run in runs]),)):
@@ -118,17 +118,18 @@ def _read(database: sqlite3.Connection, keys: list[str], began: Mapping[str, flo
     chosen = {
         key: run
         for key, runs in with_key.items()
-        if (run := mlflow_tags.meant([(one, tags[one]) for one in runs], began.get(key)))
+        if (run := mlflow_tags.pick_mlflow_run([(one, tags[one]) for one in runs], began.get(key)))
     }
     metrics: defaultdict[str, dict[str, float]] = defaultdict(dict)
     for run, name, value, is_nan in database.execute(_METRICS, (json.dumps(list(chosen.values())),)):
         metrics[run][name] = math.nan if is_nan else value
     return {
-        key: mlflow_tags.stored(key, run, with_key[key][run], tags[run], metrics[run]) for key, run in chosen.items()
+        key: mlflow_tags.parse_mlflow_run(key, run, with_key[key][run], tags[run], metrics[run])
+        for key, run in chosen.items()
     }
 
 
-def store_at(uri: str) -> Store:
+def open_tracking_store(uri: str) -> TrackingStore:
     """Return an object that reads and writes the runs of the MLflow server or database at an address."""
     if uri.startswith(PREFIX) and "?" not in uri:
         return SqliteStore(uri)

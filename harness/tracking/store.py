@@ -6,20 +6,20 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from harness.tracking.metric_log import Point
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 
-EXPERIMENT = "byol-tables"
+EXPERIMENT_NAME = "byol-tables"
 # the folder beside a local database for files that users attach to runs in MLflow
-ARTIFACTS = "artifacts"
+ARTIFACTS_FOLDER = "artifacts"
 
 
-class StoreError(RuntimeError):
+class TrackingError(RuntimeError):
     """Raised if MLflow cannot be used at the moment; the message is a sentence that names the server or database."""
 
 
 @dataclass(frozen=True)
-class Stored:
+class TrackedRun:
     """A run as MLflow has stored it, with everything that reports need. `labels` may include tags set by users."""
 
     key: str
@@ -35,7 +35,7 @@ class Stored:
     intact: bool = True
 
 
-class Store(Protocol):
+class TrackingStore(Protocol):
     """A collection of runs, each of which is identified by its key and start time.
 
     The key alone does not identify a run, because a run of another user, or an earlier run that was discarded, may have
@@ -49,7 +49,7 @@ class Store(Protocol):
         """Return the id of the MLflow experiment that contains the runs, and create the experiment if necessary."""
         ...
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         """Return the requested runs that exist, by key.
 
         Args:
@@ -61,8 +61,8 @@ class Store(Protocol):
         ...
 
     def put(
-        self, record: Record, points: Iterable[Point], stamp: str, labels: Mapping[str, str], forgotten: int = 0
-    ) -> Stored:
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+    ) -> TrackedRun:
         """Create the MLflow run that belongs to a record, or add missing data to this run if it exists.
 
         Args:
@@ -76,7 +76,7 @@ class Store(Protocol):
         """
         ...
 
-    def label(self, stored: Stored, labels: Mapping[str, str]) -> None:
+    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         """Add tags to a run that `find` has returned."""
         ...
 

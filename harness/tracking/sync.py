@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
-from harness.tracking.metric_log import MetricLog, Point
-from harness.tracking.mlflow_tags import NAME
+from harness.tracking.metric_log import MetricLog, MetricPoint
+from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import STOPPED_EARLY, Runs
-from harness.tracking.store import Store, Stored
+from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
+from harness.tracking.store import TrackedRun, TrackingStore
 
-FORM = 4  # increase this number when MLflow should store other data, so that every run is sent again
+STAMP_VERSION = 4  # increase this number when MLflow should store other data, so that every run is sent again
 
 
-def _stamp(runs: Runs, key: str) -> str:
+def run_stamp(runs: RunsFolder, key: str) -> str:
     """Return a text that changes with the record and metrics of a run, by which unchanged runs are recognised."""
     record = runs.record_file(key)
     spool = record.with_name("spool.jsonl")
-    stopped = STOPPED_EARLY if record.with_name(STOPPED_EARLY).exists() else ""
-    return f"{FORM}:{record.stat().st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}{stopped}"
+    stopped = STOPPED_EARLY_FILE if record.with_name(STOPPED_EARLY_FILE).exists() else ""
+    return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}{stopped}"
 
 
-def _joined(key: str, known: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
+def merge_labels(key: str, known: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
     """Append the labels in `own` to the stored ones, because a run can belong to several tables and cells.
 
     The name of a run does not change, except if it contains the run's key, because no table had named the run yet.
@@ -31,27 +31,27 @@ def _joined(key: str, known: Mapping[str, str], own: Mapping[str, str]) -> dict[
         name: ",".join(dict.fromkeys([*filter(None, known.get(name, "").split(",")), *value.split(",")]))
         for name, value in own.items()
     }
-    if NAME in own:
-        joined[NAME] = own[NAME] if key in known.get(NAME, key) else known[NAME]
+    if NAME_TAG in own:
+        joined[NAME_TAG] = own[NAME_TAG] if key in known.get(NAME_TAG, key) else known[NAME_TAG]
     return joined
 
 
-def _as_sent(record: Record, points: list[Point], stamp: str) -> Record:
+def _as_sent(record: Record, points: list[MetricPoint], stamp: str) -> Record:
     """Return a record with its held-out score among the results, and with an end if a search has stopped its run."""
-    if stamp.endswith(STOPPED_EARLY) and record.state == "running" and points:
+    if stamp.endswith(STOPPED_EARLY_FILE) and record.state == "running" and points:
         stopped = f"stopped at update {points[-1].step} by a search"
-        return record.ended("running", points[-1].time_unix_ms / 1000, error=stopped)
-    return replace(record, results={**record.held_out, **record.results})
+        return record.with_end("running", points[-1].time_unix_ms / 1000, error=stopped)
+    return replace(record, results={**record.held_out_score, **record.results})
 
 
-def sync(
-    runs: Runs,
-    store: Store,
+def sync_runs(
+    runs: RunsFolder,
+    store: TrackingStore,
     keys: Iterable[str],
     labels: Mapping[str, Mapping[str, str]] | None = None,
     warn: Callable[[str], None] = print,
     rebuild: bool = False,
-    unchanged: dict[str, Stored] | None = None,
+    unchanged: dict[str, TrackedRun] | None = None,
 ) -> list[str]:
     """Send every run that has a new record, new metrics or new labels, and return the keys of these runs.
 
@@ -66,12 +66,12 @@ def sync(
         unchanged: gets the runs that were up to date in MLflow, so that a report need not ask again.
 
     """
-    began = runs.began(keys, warn)
+    began = runs.start_times(keys, warn)
     stored = store.find(began, began)
     changed, mended = [], []
     for key in began:
-        own = _joined(key, stored[key].labels if key in stored else {}, (labels or {}).get(key, {}))
-        stamp = _stamp(runs, key)
+        own = merge_labels(key, stored[key].labels if key in stored else {}, (labels or {}).get(key, {}))
+        stamp = run_stamp(runs, key)
         if not rebuild and key in stored and stored[key].stamp == stamp:
             if stored[key].intact:
                 if not own.items() <= stored[key].labels.items():
@@ -83,12 +83,12 @@ def sync(
             mended.append(key)
         try:
             record = runs.read(key)
-            points, forgotten = MetricLog(runs.folder(key) / "spool.jsonl").history()
+            points, forgotten = MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()
         except RecordError as error:
             warn(str(error))
             continue
         except OSError as error:  # shared storage fails now and then
-            warn(f"{runs.folder(key)} cannot be read at the moment ({error.strerror}); its run is left out")
+            warn(f"{runs.attempt_folder(key)} cannot be read at the moment ({error.strerror}); its run is left out")
             continue
         assert record is not None, "the file of the record existed a moment ago"
         if rebuild:

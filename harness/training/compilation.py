@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.core.devices import compiles_kernels, missing_compiler
+from harness.core.devices import can_compile_kernels, compiler_warning
 from harness.models.byol_networks import MLP
 from harness.models.norm import norms
 from harness.models.resnet import Basic, Bottleneck, ResNet, Stem
@@ -42,10 +42,10 @@ def all_ranks_compile(device: torch.device, note: Callable[[str], None]) -> bool
     All ranks must call this function together. If only some ranks compiled their networks, these ranks would wait in
     vain for the others.
     """
-    reasons = [reason for reason in from_all_ranks(missing_compiler(device)) if reason is not None]
+    reasons = [reason for reason in from_all_ranks(compiler_warning(device)) if reason is not None]
     if reasons:
         note(reasons[0])
-    return not reasons and compiles_kernels(device)
+    return not reasons and can_compile_kernels(device)
 
 
 @torch.no_grad()

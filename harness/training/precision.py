@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 import torch
 from torch import Tensor, nn
 
-from harness.core.devices import computes_bfloat16
+from harness.core.devices import supports_bfloat16
 from harness.core.errors import ConfigError
 from harness.specs.base import Precision, Spec
 
@@ -51,7 +51,7 @@ def prepare_device(precision: Precision, device: torch.device) -> None:
 
     Raise ConfigError if the device does not support the precision.
     """
-    if precision == "bfloat16" and not computes_bfloat16(device):
+    if precision == "bfloat16" and not supports_bfloat16(device):
         raise ConfigError(f"{device}: this GPU does not support bfloat16; set `precision: float32` for this run")
     torch.backends.cuda.matmul.allow_tf32 = precision == "tf32"
     torch.backends.cudnn.allow_tf32 = precision == "tf32"

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import CELLS, Checkout, edited
 from tests.support.processes import Child
 
@@ -38,7 +38,7 @@ def test_ctrl_c_ends_a_sweep(checkout: Checkout) -> None:
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     one_cell = ("table5b", "--seeds", "1", "--cell", "byol")
     with Child(**checkout.command("run", *one_cell), **pipes) as process:
-        process.until(Runs(checkout.home / "runs").keys)
+        process.until(RunsFolder(checkout.home / "runs").keys)
         process.send_signal(signal.SIGINT)
         said, complaint = process.communicate()
     assert process.returncode == 130, said + complaint
@@ -110,7 +110,7 @@ def _check_mlflow(checkout: Checkout) -> None:
     """Check that MLflow has one run for each run key, with its results, its logged metrics and tags to search by."""
     from mlflow.tracking import MlflowClient  # noqa: PLC0415  # importing MLflow takes seconds
 
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     client = MlflowClient(f"sqlite:///{checkout.home / 'mlflow.db'}")
     experiment = client.get_experiment_by_name("byol-tables")
     stored = {run.data.tags["harness.key"]: run for run in client.search_runs([experiment.experiment_id])}
@@ -125,6 +125,6 @@ def _check_mlflow(checkout: Checkout) -> None:
         assert {name: run.data.metrics[f"result.{name}"] for name in record.results} == record.results
     byol = next(run for run in stored.values() if run.data.tags["table.5b"] == "byol")
     name = "pretrain.loss" if byol.data.tags["harness.kind"] == "pretrain" else "linear.loss"
-    points = MetricLog(runs.folder(byol.data.tags["harness.key"]) / "spool.jsonl").read()
+    points = MetricLog(runs.attempt_folder(byol.data.tags["harness.key"]) / "spool.jsonl").read()
     history = {metric.step for metric in client.get_metric_history(byol.info.run_id, name)}
     assert {point.step for point in points} <= history

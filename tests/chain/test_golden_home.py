@@ -14,7 +14,7 @@ from harness.config.expand import expand
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout, as_before, with_golden_home
 
 UPDATES = 20
@@ -41,17 +41,17 @@ def test_tables_and_runs_of_earlier_code(checkout: Checkout, data: Path, monkeyp
     assert (built.parents[1] / "laptop-from-mlflow" / built.name).read_text() == built.read_text()
 
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     before = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
     assert sorted(before.values()) == ["done", "done", "failed", "running"]
     (interrupted,) = (key for key, state in before.items() if state == "running")
-    spool = runs.folder(interrupted) / "spool.jsonl"
+    spool = runs.attempt_folder(interrupted) / "spool.jsonl"
     known = spool.read_text()
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     for key in expand("5b", "laptop", seeds=1).runs():
         if before.get(key) != "done":
             assert execute(key, context).state == "done"
-    spool = runs.folder(interrupted) / "spool.jsonl"
+    spool = runs.attempt_folder(interrupted) / "spool.jsonl"
     assert spool.read_text().startswith(known), "the run must resume from its checkpoint"
     assert [point.step for point in MetricLog(spool).read()] == list(range(1, UPDATES + 1))
 

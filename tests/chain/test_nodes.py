@@ -20,14 +20,14 @@ from typing import Any
 import psutil
 import pytest
 
-from harness.core.signals import KEPT
+from harness.core.signals import RESUME_HINT
 from harness.execution.context import RunContext
 from harness.execution.progress_file import read_progress
 from harness.execution.run import execute
-from harness.tracking.lease import read_owner
+from harness.tracking.lease import read_lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import RAY_HEAD, python_path
 from tests.support.checkout import Checkout, edited
 from tests.support.planted_faults import assert_rehearsal_finds
@@ -89,7 +89,7 @@ def owners(checkout: Checkout) -> dict[str, int]:
     """Return, by run key, the process ids of the runs that have made an update and are less than half done."""
     found = {}
     for folder in checkout.home.glob("runs/*/attempt-*"):
-        seen, owner = read_progress(folder), read_owner(folder)
+        seen, owner = read_progress(folder), read_lease(folder)
         if seen is not None and owner is not None and seen.done < seen.total / 2:
             found[folder.parent.name] = owner.pid
     return found
@@ -153,7 +153,7 @@ def seem_elsewhere(checkout: Checkout, dead: set[int]) -> set[str]:
     return keys
 
 
-def records(runs: Runs) -> dict[str, Record]:
+def records(runs: RunsFolder) -> dict[str, Record]:
     """Return the records of all runs by key, after checking that all of them are done."""
     found = {key: runs.read(key) for key in runs.keys()}  # noqa: SIM118  # Runs is not a mapping
     done = {key: record for key, record in found.items() if record is not None and record.state == "done"}
@@ -191,14 +191,14 @@ def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_c
     Ray drains the node of a spot machine before it is shut down. All nodes use the code of the driver.
     """
     checkout = Checkout(tmp_path, epochs=3, cells={"long": {}}, pause_s=3.0)
-    runs, pipes = Runs(checkout.home / "runs"), {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    runs, pipes = RunsFolder(checkout.home / "runs"), {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
     with Child(**checkout.command(*COMMAND, **reaching(cluster), HARNESS_THREADS="1"), **pipes) as driver:
         ((key, pid),) = driver.until(lambda: owners(checkout)).items()
-        drained, second = node_of(cluster, pid), runs.base(key) / "attempt-2"
+        drained, second = node_of(cluster, pid), runs.run_folder(key) / "attempt-2"
         drain(cluster, drained)
-        owner = driver.until(lambda: read_owner(second))
-        saved = last_update(runs.base(key) / "attempt-1")
+        owner = driver.until(lambda: read_lease(second))
+        saved = last_update(runs.run_folder(key) / "attempt-1")
         driver.until(lambda: last_update(second) > saved)
         assert node_of(cluster, owner.pid) is not drained
         assert MetricLog(second / "spool.jsonl").history()[1] == 0, "an update was repeated, because it was not saved"
@@ -209,7 +209,7 @@ def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_c
         cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
         output, complaint = driver.communicate()
     assert (driver.returncode, complaint) == (0, ""), output
-    failures = _lines(runs.base(key) / "attempts.jsonl")
+    failures = _lines(runs.run_folder(key) / "attempts.jsonl")
     assert {line["fault"] for line in failures} == {"node or worker"}
     assert "node.example" in {line["node"] for line in failures}
     done = records(runs)
@@ -245,7 +245,7 @@ def test_runs_of_a_dead_node_continue_on_others(
     assert driver.returncode == 0, said.read_text() + complaint
     assert complaint == ""
 
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     done = records(runs)
     assert len(done) == 3
     assert {record.kind: record.environment["world"] for record in done.values()} == {"pretrain": 2, "linear": 1}
@@ -254,7 +254,7 @@ def test_runs_of_a_dead_node_continue_on_others(
     assert all(line["fault"] == "node or worker" for lines in attempts.values() for line in lines)
     assert {line["node"] for key in lost for line in attempts[key]} == {"node.example"}
     for key in done.keys() - attempts.keys():
-        assert MetricLog(runs.folder(key) / "spool.jsonl").history()[1] == 0, (
+        assert MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()[1] == 0, (
             "a run without a failed attempt was started twice"
         )
     again = checkout.harness(*COMMAND)
@@ -267,7 +267,7 @@ def _lines(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-def _assert_as_undisturbed(runs: Runs, done: dict[str, Record], data: Path, home: Path) -> None:
+def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path, home: Path) -> None:
     """Check that results and logged metrics are bit for bit the same as for runs without Ray and without faults."""
     place = RunContext(runs=str(home / "runs"), data=str(data), commit="test")
     for key in done:
@@ -280,10 +280,10 @@ def _assert_as_undisturbed(runs: Runs, done: dict[str, Record], data: Path, home
             on_two_ranks(rank_main, key, place)
         else:
             execute(key, place)
-    undisturbed = Runs(home / "runs")
+    undisturbed = RunsFolder(home / "runs")
     for key, record in records(undisturbed).items():
         assert record.results == done[key].results
-        curves = [MetricLog(one.folder(key) / "spool.jsonl").read() for one in (undisturbed, runs)]
+        curves = [MetricLog(one.attempt_folder(key) / "spool.jsonl").read() for one in (undisturbed, runs)]
         assert [(point.step, point.metrics) for point in curves[0]] == [
             (point.step, point.metrics) for point in curves[1]
         ]
@@ -309,9 +309,9 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     finally:
         nodes.shutdown()
     assert driver.returncode == 0, said + complaint
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     assert key in records(runs)
-    assert {line["fault"] for line in _lines(runs.base(key) / "attempts.jsonl")} == {"node or worker"}
+    assert {line["fault"] for line in _lines(runs.run_folder(key) / "attempts.jsonl")} == {"node or worker"}
 
 
 @pytest.mark.soak
@@ -349,8 +349,8 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
         driver.send_signal(signal.SIGTERM)
         said, complaint = driver.communicate()
     assert driver.returncode == 128 + signal.SIGTERM, said + complaint
-    assert complaint.splitlines() == [f"harness: stopped; {KEPT}"]
-    folder = Runs(checkout.home / "runs").folder(key)
+    assert complaint.splitlines() == [f"harness: stopped; {RESUME_HINT}"]
+    folder = RunsFolder(checkout.home / "runs").attempt_folder(key)
     assert not (folder / "lease.json").exists()
     seen = read_progress(folder)
     assert seen is not None
@@ -365,5 +365,5 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
         said, complaint = driver.communicate()
     assert driver.returncode == 1, said + complaint
     gone = "harness: Ray's head, or the raylet of this machine, has not answered for 8 s, so this sweep ends; "
-    assert complaint == f"{gone}{KEPT}\n"
+    assert complaint == f"{gone}{RESUME_HINT}\n"
     assert not list((checkout.home / "ray").iterdir()), "Ray's temporary files must be deleted"

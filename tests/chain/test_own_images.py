@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout, edited
 
 TESTED = {
@@ -37,7 +37,7 @@ def test_every_evaluation_learns_own_classes(tmp_path: Path) -> None:
     for command in ("prepare mine --imagefolder images", "run table5b --seeds 1"):
         done = checkout.harness(*command.split())
         assert done.returncode == 0, done.stdout + done.stderr
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     records = list(map(runs.read, runs.keys()))
     assert {(record.state, record.spec["data"]["dataset"]) for record in records} == {("done", "mine")}
     scores = [(name, value) for record in records for name, value in record.results.items() if name in TESTED.values()]

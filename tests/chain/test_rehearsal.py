@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems
 
@@ -54,7 +54,7 @@ def test_a_table_without_faults(tmp_path: Path) -> None:
     ended = checkout.harness("rehearse", "table5b", HARNESS_WORKERS="2")
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "0 problems in 4 forms of run" in ended.stdout
-    runs = Runs(checkout.home / "rehearsal" / "runs")
+    runs = RunsFolder(checkout.home / "rehearsal" / "runs")
     records = [record for key in runs.keys() if (record := runs.read(key))]  # noqa: SIM118  # Runs is not a mapping
     pretrainings = [record for record in records if record.kind == "pretrain"]
     assert {record.environment["world"] for record in pretrainings} == {2}

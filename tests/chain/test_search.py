@@ -8,14 +8,14 @@ import pytest
 
 from harness.config.cells import UNTRAINED
 from harness.config.expand import expand
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 
 SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "6", "--seeds", "1")
 
 
-def ended(runs: Runs) -> dict[str, float | None]:
+def ended(runs: RunsFolder) -> dict[str, float | None]:
     """Return when each finished run has ended."""
     records = (runs.read(key) for key in runs.keys())  # noqa: SIM118  # Runs is not a mapping
     return {record.key: record.ended_unix_s for record in records if record is not None and record.state == "done"}
@@ -30,7 +30,7 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         (tmp_path / name).mkdir()
     checkout, undisturbed = Checkout(tmp_path / "killed", epochs=8), Checkout(tmp_path / "undisturbed", epochs=8)
     assert undisturbed.harness(*SEARCH, "--name", "mine").returncode == 0
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     for finished in (1, 2):
         with Child(**checkout.command(*SEARCH, "--name", "mine")) as driver:
             driver.until(lambda least=finished: len(ended(runs)) >= least)

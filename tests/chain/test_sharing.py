@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
 
 pytestmark = [pytest.mark.soak, pytest.mark.ray, pytest.mark.timeout(1200)]
@@ -31,7 +31,7 @@ def test_small_runs_share_a_gpu(tmp_path: Path) -> None:
 
 def _records(checkout: Checkout) -> list[Record]:
     """Return the records of all runs in the order in which the runs started."""
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     records = [runs.read(key) for key in runs.keys()]  # noqa: SIM118  # Runs is not a mapping
     found = [record for record in records if record is not None]
     assert len(found) == 5

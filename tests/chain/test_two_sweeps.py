@@ -10,7 +10,7 @@ import pytest
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
@@ -34,7 +34,7 @@ def test_two_simultaneous_sweeps(isolation: tuple[str, ...], tmp_path: Path) -> 
     assert [one.returncode, other.returncode] == [0, 0], said
     tables = [out[out.index("**Table 5b.**") : out.index("written:")] for out, _ in said]
     assert tables[0] == tables[1]
-    runs, alone = Runs(checkout.home / "runs"), Runs(checkout.home.parent / "alone")
+    runs, alone = RunsFolder(checkout.home / "runs"), RunsFolder(checkout.home.parent / "alone")
     specs = {path.parent.name: read_spec(runs, path.parent.name) for path in runs.path.glob("*/spec.json")}
     context = RunContext(runs=str(alone.path), data=str(checkout.home / "data"), commit="test")
     for spec in specs.values():
@@ -45,4 +45,6 @@ def test_two_simultaneous_sweeps(isolation: tuple[str, ...], tmp_path: Path) -> 
         assert record is not None
         assert record.state == "done"
         assert record.results == execute(key, context).results, "the other sweep has changed a number"
-        assert MetricLog(runs.folder(key) / "spool.jsonl").history()[1] == 0, "both sweeps have started this run"
+        assert MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()[1] == 0, (
+            "both sweeps have started this run"
+        )

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.core.signals import PATIENCE_SECONDS
+from harness.core.signals import GRACE_SECONDS
 from tests.support import CHECKOUT
 from tests.support.cluster_files import DOCKER, documents, locked, one, pod_templates, stages
 
@@ -129,10 +129,10 @@ def test_a_pod_has_enough_time_to_save(part: str) -> None:
     """Check that runs can be saved before their pod is killed: harness timeout < Ray's job timeout < grace period."""
     grace = TEMPLATES[f"RayJob/table5b/{part}"]["spec"]["terminationGracePeriodSeconds"]
     job = int(SITE["RAY_JOB_STOP_WAIT_TIME_S"])
-    assert PATIENCE_SECONDS < job < grace
+    assert GRACE_SECONDS < job < grace
     command = _container("RayJob/table5b/gpu")["lifecycle"]["preStop"]["exec"]["command"]
     slept_s = int(command[-1].rpartition(" ")[-1])
-    assert PATIENCE_SECONDS < slept_s < grace, "the worker must live until the sweep has saved its runs"
+    assert GRACE_SECONDS < slept_s < grace, "the worker must live until the sweep has saved its runs"
 
 
 def test_the_head_stops_its_jobs() -> None:

@@ -12,7 +12,7 @@ import pytest
 from harness.config.expand import expand
 from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout, with_golden_home
 
@@ -37,7 +37,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def home_with_garbage(
-    runs: Runs, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> tuple[Path, Path]:
     """Make two folders that `harness gc` can remove: checkpoints of a finished run, and a run that no table needs."""
     shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
@@ -48,8 +48,8 @@ def home_with_garbage(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     subject = expand("5b", "laptop", seeds=1).members[0].subject
     assert isinstance(subject, Pretrain)
-    spent = runs.folder(write(subject, "done").key) / "checkpoints"
-    other = runs.folder(write(replace(subject, recipe_version=1234), "done").key)
+    spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
+    other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)
     for folder in (spent, other):
         folder.mkdir(exist_ok=True)
         (folder / "bulk").write_bytes(b"0" * 10**6)

@@ -11,10 +11,10 @@ from harness.commands.addresses import resolve_cell, resolve_run_key
 from harness.config.expand import expand
 from harness.core.errors import ConfigError
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
-def test_how_a_run_can_be_named(runs: Runs, write: Callable[..., Record]) -> None:
+def test_how_a_run_can_be_named(runs: RunsFolder, write: Callable[..., Record]) -> None:
     """Check that a run can be named by its key, the beginning of its key, or its cell and seed."""
     members = expand("5b", "laptop", cell="byol").members
     keys = [write(member.subject, "done").key for member in members]
@@ -39,7 +39,7 @@ def test_how_a_run_can_be_named(runs: Runs, write: Callable[..., Record]) -> Non
     ],
 )
 def test_an_address_without_a_single_run_is_refused(
-    runs: Runs, write: Callable[..., Record], address: str, said: str
+    runs: RunsFolder, write: Callable[..., Record], address: str, said: str
 ) -> None:
     """Check that a name that does not identify a single run, such as `5b:`, is refused with one sentence."""
     for member in expand("5b", "laptop", seeds=2, cell="byol").members:

@@ -16,7 +16,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import copy_declarations
 
 TWELVE = sorted(name for name in COUNTED_DATASETS if name not in ("imagenet", "voc2012", "places365"))
@@ -39,7 +39,7 @@ def pretrained(home: Path, table: str, profile: str) -> None:
     for key, spec in expand(table, profile).runs().items():
         if isinstance(spec, Pretrain):
             facts = {"key": key, "kind": spec.kind, "state": "done", "spec": plain(spec), "commit": "", "results": {}}
-            Runs(home / "runs").write(Record(**facts, environment={}, started_unix_s=1.0))  # type: ignore[arg-type]
+            RunsFolder(home / "runs").write(Record(**facts, environment={}, started_unix_s=1.0))  # type: ignore[arg-type]
 
 
 def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFixture[str]) -> None:

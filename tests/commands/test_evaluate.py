@@ -55,7 +55,9 @@ def test_released_encoders_stand_beside_their_published_results(
 
     Another file, or other settings of the evaluation, must not be compared with the paper's number.
     """
-    monkeypatch.setattr(import_, "run_limited", lambda work, *arguments, **_: work(*arguments))  # saves seconds
+    monkeypatch.setattr(
+        import_, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments)
+    )  # saves seconds
     names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
     files = [
         str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))

@@ -14,7 +14,7 @@ from harness.config.cells import UNTRAINED
 from harness.config.expand import expand
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLES
@@ -36,7 +36,7 @@ def subjects(sweep: str) -> list[Pretrain]:
     return [member.pretraining for member in expand(sweep, "laptop").members if member.pretraining]
 
 
-def test_an_edited_method_makes_new_runs(runs: Runs) -> None:
+def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
     """Check that an edit changes nothing until the sweep is started again, and that all of its runs are then new."""
     name = "byol_r50_300ep-mine-weight"
     grid = ["--grid", "objective.settings.weight=0.005,1", "--plan"]
@@ -50,7 +50,7 @@ def test_an_edited_method_makes_new_runs(runs: Runs) -> None:
     assert subjects(name) == before
     assert main([*SWEEP, *grid]) == 0
     assert not {run_key(one) for one in subjects(name)} & {run_key(one) for one in before}
-    assert (runs.base(key) / "method.py").read_bytes() == original
+    assert (runs.run_folder(key) / "method.py").read_bytes() == original
     assert read_spec(runs, key) == before[0]
 
 

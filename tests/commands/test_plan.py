@@ -21,7 +21,7 @@ from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 IMAGENET = ("--profile", "imagenet")
 
@@ -48,7 +48,7 @@ def finished(home: Path) -> str:
         started_unix_s=1.0,
         cost={"worker_s": 360_000.0},
     )
-    Runs(home / "runs").write(record)
+    RunsFolder(home / "runs").write(record)
     return member.subject_key
 
 
@@ -216,7 +216,7 @@ def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home
     expansion = expand("5b", "imagenet", 1, "byol")
     for key, spec in expansion.runs().items():
         facts: Any = {"key": key, "kind": spec.kind, "spec": plain(spec), "commit": "", "environment": {}}
-        Runs(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))
+        RunsFolder(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))
     request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--budget-gpu-hours", "0", "--gpus", "1")
     data = told(capsys, *request)
     assert [one["table"] for one in data["budget"]["bought"]] == ["5b"]

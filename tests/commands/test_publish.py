@@ -21,7 +21,7 @@ from harness.models.tensor_files import save_tensors
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results_file import ResultsFile
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
@@ -54,7 +54,7 @@ def loaded(folder: Path, library: str, monkeypatch: pytest.MonkeyPatch) -> nn.Mo
 def test_a_published_encoder_needs_no_harness(
     library: str,
     own_checkout: Path,
-    runs: Runs,
+    runs: RunsFolder,
     write: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -70,7 +70,7 @@ def test_a_published_encoder_needs_no_harness(
         write(member.evaluation, "done", results={"linear_imagenet.top1": 80.0 + member.seed})
     torch.manual_seed(1)
     ours = ResNet("resnet18").eval()
-    save_tensors(runs.folder(members[1].subject_key) / "encoder.safetensors", ours.state_dict())
+    save_tensors(runs.attempt_folder(members[1].subject_key) / "encoder.safetensors", ours.state_dict())
     out = own_checkout / "out"
     assert main(["publish", "table5b:byol:1", "--profile", "imagenette", "--out", str(out)]) == 0
     theirs = loaded(out, library, monkeypatch)
@@ -92,7 +92,7 @@ def test_an_encoder_of_our_own(checkout: Checkout, tmp_path: Path, monkeypatch: 
     """Check that README.md shows how to load an encoder that other libraries do not have."""
     assert main(["publish", "table5b:byol", "--out", str(tmp_path / "out")]) == 0
     (member, *_) = expand("5b", "laptop", cell="byol").members
-    ours = load_encoder(Runs(checkout.home / "runs"), member.subject_key).eval()
+    ours = load_encoder(RunsFolder(checkout.home / "runs"), member.subject_key).eval()
     x = torch.randn(2, 3, 16, 16)
     with torch.no_grad():
         torch.testing.assert_close(loaded(tmp_path / "out", "harness", monkeypatch)(x), ours(x))

@@ -13,9 +13,9 @@ from harness.config.expand import expand
 from harness.tracking.code_digest import code_digest
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.results import Live
+from harness.tracking.results import LiveResults
 from harness.tracking.results_file import write_results_file
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import SqliteStore
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, as_before
@@ -49,7 +49,7 @@ def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixtu
 
 
 def test_cells_made_by_changed_code_are_named(
-    runs: Runs, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a report names the cells whose runs were made by code that has changed since.
 
@@ -67,7 +67,7 @@ def test_cells_made_by_changed_code_are_named(
         write(member.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(member.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
-    write_results_file(tmp_path / "results.json", Live(store, runs), keys, "c0ffee")
+    write_results_file(tmp_path / "results.json", LiveResults(store, runs), keys, "c0ffee")
     assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0
     built = tmp_path / "tables" / "built"
     for form in ("md", "tex"):

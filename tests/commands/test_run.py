@@ -15,7 +15,7 @@ from harness.cli import main
 from harness.config.expand import declared_cells, expand
 from harness.tracking.code_digest import code_digest
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import copy_declarations
 
 
@@ -77,7 +77,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
     assert main(["run", *asked, "--redo-changed"]) == 0
     assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
-    runs = Runs(tmp_path / "runs")
+    runs = RunsFolder(tmp_path / "runs")
     states = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
     assert states == {member.subject_key: "done", evaluation.key: "retired"}
 

@@ -16,9 +16,9 @@ from harness.cli import main
 from harness.config.expand import expand
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.sqlite_store import store_at
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.sqlite_store import open_tracking_store
+from harness.tracking.sync import sync_runs
 from tests.support.programs.postgres import free_port
 
 
@@ -49,7 +49,7 @@ def test_the_page_of_a_server(monkeypatch: pytest.MonkeyPatch, capsys: pytest.Ca
 
 
 @pytest.mark.server
-def test_the_web_interface(tmp_path: Path, runs: Runs, write: Callable[..., Record]) -> None:
+def test_the_web_interface(tmp_path: Path, runs: RunsFolder, write: Callable[..., Record]) -> None:
     """Check that the printed page has the runs and can filter them, and that Ctrl-C ends the interface quietly.
 
     MLflow must not leave files in the working folder.
@@ -70,7 +70,9 @@ def test_the_web_interface(tmp_path: Path, runs: Runs, write: Callable[..., Reco
         page = interface.stdout.readline().split()[5]
         experiment = page.removeprefix(f"{address}/#/experiments/").removesuffix("/runs")
         keys = [write(spec, "done").key for spec in expand("5b", "laptop", 1, "byol").runs().values()]
-        sync(runs, store_at(address), keys, {keys[0]: {"table.5b": "byol", "mlflow.runName": "table5b/byol"}})
+        sync_runs(
+            runs, open_tracking_store(address), keys, {keys[0]: {"table.5b": "byol", "mlflow.runName": "table5b/byol"}}
+        )
         found = MlflowClient(address).search_runs([experiment], "tags.`table.5b` != ''")
         assert [run.info.run_name for run in found] == ["table5b/byol"]
         interface.send_signal(signal.SIGINT)

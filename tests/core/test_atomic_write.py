@@ -14,8 +14,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.atomic_write import DAY_SECONDS, left_behind, write_durably, write_json, write_whole
-from harness.core.processes import process_space
+from harness.core.atomic_write import DAY_SECONDS, stale_temporary_files, write_atomically, write_durably, write_json
+from harness.core.processes import pid_namespace_id
 
 
 def _names(folder: Path) -> list[str]:
@@ -25,7 +25,7 @@ def _names(folder: Path) -> list[str]:
 def test_files_are_written_completely(tmp_path: Path) -> None:
     """Check that each writing function creates the folder and the complete file."""
     path = tmp_path / "new" / "file"
-    write_whole(path, b"whole")
+    write_atomically(path, b"whole")
     assert path.read_bytes() == b"whole"
     write_durably(path, lambda file: file.write(b"durable"))
     assert path.read_bytes() == b"durable"
@@ -54,7 +54,7 @@ def test_a_failed_write_keeps_the_old_file(tmp_path: Path) -> None:
 def test_readers_see_only_complete_files(tmp_path: Path) -> None:
     """Check that readers see the old content until the new content is complete."""
     path = tmp_path / "file"
-    write_whole(path, b"old")
+    write_atomically(path, b"old")
     seen = []
 
     def write(file: BinaryIO) -> None:
@@ -86,18 +86,18 @@ def test_temporary_files_of_killed_processes_are_found(tmp_path: Path) -> None:
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
         assert writer.stdout is not None
         assert writer.stdout.readline() == b"half\n"
-        assert _names(tmp_path) == [f".encoder.{process_space()}.{writer.pid}"]
-        assert list(left_behind(tmp_path)) == []
+        assert _names(tmp_path) == [f".encoder.{pid_namespace_id()}.{writer.pid}"]
+        assert list(stale_temporary_files(tmp_path)) == []
         writer.send_signal(signal.SIGKILL)
-    assert [path.name for path in left_behind(tmp_path)] == _names(tmp_path)
+    assert [path.name for path in stale_temporary_files(tmp_path)] == _names(tmp_path)
 
 
 def test_temporary_files_of_other_users_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that another user's temporary file is kept if /proc hides the process and a signal to it is refused."""
-    (tmp_path / f".encoder.{process_space()}.{os.getpid()}").touch()
+    (tmp_path / f".encoder.{pid_namespace_id()}.{os.getpid()}").touch()
     monkeypatch.setattr(Path, "exists", lambda _: False)
     monkeypatch.setattr(os, "kill", Mock(side_effect=PermissionError))
-    assert list(left_behind(tmp_path)) == []
+    assert list(stale_temporary_files(tmp_path)) == []
 
 
 def test_temporary_files_of_other_machines_are_kept_for_a_day(tmp_path: Path) -> None:
@@ -105,6 +105,6 @@ def test_temporary_files_of_other_machines_are_kept_for_a_day(tmp_path: Path) ->
     path = tmp_path / ".encoder.elsewhere.example.1"
     path.touch()
     (tmp_path / ".of-somebody-else").touch()
-    assert list(left_behind(tmp_path)) == []
+    assert list(stale_temporary_files(tmp_path)) == []
     os.utime(path, (time.time(), time.time() - DAY_SECONDS - 60))
-    assert list(left_behind(tmp_path)) == [path]
+    assert list(stale_temporary_files(tmp_path)) == [path]

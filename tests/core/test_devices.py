@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays_of
 
-from harness.core.devices import copied_together
+from harness.core.devices import copy_arrays_to_device
 
 TYPES = (np.bool_, np.uint8, np.int64, np.float32, np.float64)
 SHAPES = arrays_of.array_shapes(min_dims=1, max_dims=2, min_side=0, max_side=5)
@@ -22,6 +22,6 @@ def test_arrays_keep_their_type_and_shape(arrays: list[np.ndarray]) -> None:
     The `meta` device stores no values, so only types and shapes are compared.
     """
     named = {str(number): array for number, array in enumerate(arrays)}
-    there = copied_together(named, torch.device("meta"))
+    there = copy_arrays_to_device(named, torch.device("meta"))
     expected = [(torch.Size(array.shape), torch.from_numpy(array).dtype) for array in arrays]
     assert [(x.shape, x.dtype) for x in there.values()] == expected

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import expand
-from harness.core.from_dict import StructureError, structure, unknown, yaml_number
+from harness.core.from_dict import StructureError, format_yaml_number, from_dict, unknown_name_message
 from harness.specs.base import Spec
 from harness.specs.kinds import spec_from
 from harness.specs.pretraining import Pretrain
@@ -77,7 +77,7 @@ def _with(key: str, value: Any) -> dict[str, Any]:
 def test_a_value_of_the_wrong_type(data: dict[str, Any], message: str) -> None:
     """Check the error message for a wrong value of each type of field."""
     with pytest.raises(StructureError) as caught:
-        structure(Outer, data)
+        from_dict(Outer, data)
     assert str(caught.value).startswith(message)
     assert caught.value.key == message.partition(":")[0]
 
@@ -85,7 +85,7 @@ def test_a_value_of_the_wrong_type(data: dict[str, Any], message: str) -> None:
 @given(st.floats(allow_nan=False, allow_infinity=False))
 def test_the_suggested_number_is_a_number_in_yaml(number: float) -> None:
     """Check that YAML reads a number as a number, not as text, if it is written as our error message suggests."""
-    assert yaml.safe_load(yaml_number(number)) == number
+    assert yaml.safe_load(format_yaml_number(number)) == number
 
 
 @given(st.text(max_size=12), st.integers(0, 400))
@@ -93,18 +93,18 @@ def test_any_text_in_place_of_a_number(text: str, exponent: int) -> None:
     """Check that any text in place of a number gives a StructureError."""
     for data in (text, f"1e{exponent}", f"-1.5E-{exponent}"):
         with pytest.raises(StructureError, match=r"^inner.number: must be a number"):
-            structure(Outer, _with("inner.number", data))
+            from_dict(Outer, _with("inner.number", data))
 
 
 def test_quoted_numbers() -> None:
     """Check the suggestion for a number that is invalid only because it is written in quotes."""
     with pytest.raises(StructureError, match=r"write 300 without quotes$"):
-        structure(Outer, _with("count", "300"))
+        from_dict(Outer, _with("count", "300"))
 
 
 def test_unknown_names_of_any_type() -> None:
     """Check that the error for an unknown name works if some of the valid names are numbers, which YAML allows."""
-    assert unknown(1, [1000, "epochs"], "size") == "unknown size '1'; known: 1000, epochs"
+    assert unknown_name_message(1, [1000, "epochs"], "size") == "unknown size '1'; known: 1000, epochs"
 
 
 @st.composite
@@ -151,7 +151,7 @@ def test_a_spec_survives_json(spec: Spec) -> None:
 def test_a_whole_number_equals_a_real_number(value: int) -> None:
     """Check that the values `1` and `1.0` of a setting of type float give the same run key."""
     raw = plain(BASES[0])
-    as_int = structure(Pretrain, {**raw, "optimizer": {**raw["optimizer"], "base_lr": value}})
-    as_float = structure(Pretrain, {**raw, "optimizer": {**raw["optimizer"], "base_lr": float(value)}})
+    as_int = from_dict(Pretrain, {**raw, "optimizer": {**raw["optimizer"], "base_lr": value}})
+    as_float = from_dict(Pretrain, {**raw, "optimizer": {**raw["optimizer"], "base_lr": float(value)}})
     assert run_key(as_int) == run_key(as_float)
     assert type(as_int.optimizer.base_lr) is float

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import DataError, UserError
-from harness.core.limited_process import GROWTH, ROOM, room_for, run_limited
+from harness.core.limited_process import BASE_LIMIT_BYTES, BYTES_PER_FILE_BYTE, memory_limit_for, run_with_memory_limit
 from harness.core.processes import process_exists
 from tests.support import python_path
 from tests.support.processes import Child
@@ -39,12 +39,12 @@ def wait_for_ever(told: Path) -> None:
 
 def test_results_prints_and_errors_get_through(capfd: pytest.CaptureFixture[str]) -> None:
     """Check that results, output, errors and tracebacks of a child process reach the process that started it."""
-    assert run_limited(allocate, 1000, room=ROOM_HERE, files="x") == 1000
+    assert run_with_memory_limit(allocate, 1000, limit_bytes=ROOM_HERE, files="x") == 1000
     assert capfd.readouterr().out == "here\n"
     with pytest.raises(DataError, match=r"a\.jpg is broken; fetch it again"):
-        run_limited(refuse, room=ROOM_HERE, files="x")
+        run_with_memory_limit(refuse, limit_bytes=ROOM_HERE, files="x")
     with pytest.raises(ZeroDivisionError) as caught:
-        run_limited(divide, 1, room=ROOM_HERE, files="x")
+        run_with_memory_limit(divide, 1, limit_bytes=ROOM_HERE, files="x")
     assert "return number / 0" in caught.value.__notes__[0]
 
 
@@ -54,19 +54,23 @@ def test_memory_ends_at_the_limit() -> None:
     The memory of imported modules does not count towards the limit.
     """
     with pytest.raises(UserError, match=r"^x\.mat cannot be read within 200 MB of memory, the limit for it; get the"):
-        run_limited(allocate, 2 * ROOM_HERE, room=ROOM_HERE, files="x.mat")
+        run_with_memory_limit(allocate, 2 * ROOM_HERE, limit_bytes=ROOM_HERE, files="x.mat")
     with pytest.raises(UserError, match=r"^x\.mat cannot be read within .* \(exit code -6\); get the original again"):
-        run_limited(os.abort, room=ROOM_HERE, files="x.mat")
-    assert run_limited(allocate, 1000, room=5_000_000, files="x", preload="scipy.io") == 1000
+        run_with_memory_limit(os.abort, limit_bytes=ROOM_HERE, files="x.mat")
+    assert run_with_memory_limit(allocate, 1000, limit_bytes=5_000_000, files="x", preload="scipy.io") == 1000
 
 
 def test_the_limit_grows_with_the_file(tmp_path: Path) -> None:
     """Check that the memory limit grows with the size of all files of a TensorFlow checkpoint, not only of one."""
     for name, size in (("a.index", 10), ("a.data-00000-of-00001", 1000), ("b.pth", 5)):
         (tmp_path / name).write_bytes(bytes(size))
-    assert room_for(tmp_path / "a") == room_for(tmp_path / "a.index") == ROOM + GROWTH * 1010
-    assert room_for(tmp_path) == ROOM + GROWTH * 1015
-    assert room_for(tmp_path / "missing" / "c.pth") == ROOM
+    assert (
+        memory_limit_for(tmp_path / "a")
+        == memory_limit_for(tmp_path / "a.index")
+        == BASE_LIMIT_BYTES + BYTES_PER_FILE_BYTE * 1010
+    )
+    assert memory_limit_for(tmp_path) == BASE_LIMIT_BYTES + BYTES_PER_FILE_BYTE * 1015
+    assert memory_limit_for(tmp_path / "missing" / "c.pth") == BASE_LIMIT_BYTES
 
 
 def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
@@ -75,9 +79,9 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
     script = tmp_path / "parent.py"
     script.write_text(
         "from pathlib import Path\n"
-        "from harness.core.limited_process import run_limited\n"
+        "from harness.core.limited_process import run_with_memory_limit\n"
         "from tests.core.test_limited_process import wait_for_ever\n"
-        f"if __name__ == '__main__':\n    run_limited(wait_for_ever, Path({str(told)!r}), room=10**9, files='x')\n"
+        f"if __name__ == '__main__':\n    run_limited(wait_for_ever, Path({str(told)!r}), limit_bytes=10**9, files='x')\n"
     )
     with Child([sys.executable, script], env=os.environ | python_path(os.getcwd())) as parent:
         parent.until(lambda: told.exists() and told.read_text())

@@ -14,7 +14,7 @@ from harness.core import signals
 from tests.support.processes import Child
 
 DEAF = "hashlib.pbkdf2_hmac('sha256', b'', b'', 500_000_000)"  # C code that handles no signals for minutes
-LOOKING = "[time.sleep(0.01) for _ in iter(held.given, True)]"
+LOOKING = "[time.sleep(0.01) for _ in iter(held.is_requested, True)]"
 BUSY = "while True: time.sleep(0.01)"
 
 
@@ -87,9 +87,9 @@ def test_a_process_that_ignores_the_signal_ends_after_a_timeout(work: str) -> No
 
 def test_signal_handlers_are_restored() -> None:
     """Check that `StopSignal` restores the previous signal handlers."""
-    before = [signal.getsignal(number) for number in signals.SIGNALS]
+    before = [signal.getsignal(number) for number in signals.STOP_SIGNALS]
     with signals.StopSignal() as held:
-        assert [signal.getsignal(number) for number in signals.SIGNALS] != before
-    assert [signal.getsignal(number) for number in signals.SIGNALS] == before
-    assert not held.given()
+        assert [signal.getsignal(number) for number in signals.STOP_SIGNALS] != before
+    assert [signal.getsignal(number) for number in signals.STOP_SIGNALS] == before
+    assert not held.is_requested()
     assert signal.set_wakeup_fd(-1) == -1

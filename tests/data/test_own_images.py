@@ -33,7 +33,7 @@ from harness.planning.machines import find_machine
 from harness.planning.throughput import measured_speeds
 from harness.specs.datasets import DATASETS, find_own
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.data.test_every_dataset import middle, silent
 
 CLASSES = ("daisy", "rose", "tulip")
@@ -315,7 +315,7 @@ cells:
 
 @pytest.mark.usefixtures("read_here")
 def test_tables_can_name_own_datasets(
-    own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: Runs
+    own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: RunsFolder
 ) -> None:
     """Check that pretrainings and evaluations use an own dataset by its name, which a profile does not replace.
 

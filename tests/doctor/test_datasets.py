@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand
-from harness.core.check_result import CheckResult, ok
+from harness.core.check_result import CheckResult, ok_result
 from harness.data.preparation.prepare import prepare_dataset
 from harness.doctor.datasets import check_datasets
 from harness.planning.cost_model import MachineSpeeds
@@ -18,7 +18,7 @@ from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
 from harness.specs.evaluation_data import FinetuneData
 from harness.specs.finetune import Finetune
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def here(tmp_path: Path) -> Site:
 def plan_of(table: str, profile: str, here: Site) -> Plan:
     """Return the plan of a table with one seed."""
     scale = MachineSpeeds(find_machine("cpu", "here"))
-    return make_plan([expand(table, profile, seeds=1)], Runs(here.home / "runs"), scale)
+    return make_plan([expand(table, profile, seeds=1)], RunsFolder(here.home / "runs"), scale)
 
 
 def found(table: str, profile: str, here: Site) -> list[CheckResult]:
@@ -40,7 +40,7 @@ def found(table: str, profile: str, here: Site) -> list[CheckResult]:
 
 def test_a_generated_dataset_need_not_exist(here: Site, data: Path) -> None:
     """Check that a missing dataset is no failure if a sweep can generate it; if it exists, its images are counted."""
-    assert found("5b", "laptop", here) == [ok("dataset digits", "generated on first use")]
+    assert found("5b", "laptop", here) == [ok_result("dataset digits", "generated on first use")]
     (told,) = found("5b", "laptop", replace(here, data=data))
     assert (told.state, " train, " in told.found) == ("ok", True)
 
@@ -56,7 +56,7 @@ def test_missing_datasets_are_failures_with_a_remedy(here: Site) -> None:
 def test_tables_without_runs(here: Site) -> None:
     """Check that a plan without runs needs no datasets, except those whose images Table 10 counts."""
     nothing = replace(plan_of("5b", "laptop", here), runs=())
-    assert list(check_datasets(nothing, (), here)) == [ok("dataset", "none needed")]
+    assert list(check_datasets(nothing, (), here)) == [ok_result("dataset", "none needed")]
     (told,) = check_datasets(nothing, ["pets"], here)
     assert (told.name, told.state) == ("dataset pets", "fail")
 
@@ -71,7 +71,7 @@ def test_a_truncated_file_is_detected(here: Site) -> None:
     file = here.data / twin / "train.beton"
     file.write_bytes(file.read_bytes()[:-1])
     again = {one.name: one for one in found("3", "laptop", here)}["dataset food101-stand-in"]
-    assert again == ok("dataset food101-stand-in", "generated on first use"), (
+    assert again == ok_result("dataset food101-stand-in", "generated on first use"), (
         "a sweep generates the damaged dataset again"
     )
 

@@ -118,7 +118,9 @@ def test_machines_that_left_are_named() -> None:
 def test_findings_are_grouped_by_name() -> None:
     """Check that results are grouped by the name of the check, in the order in which the names first appear."""
     told = [
-        replace(found, node=name) for name in "ab" for found in (node_probe.ok("memory", ""), node_probe.ok("gpus", ""))
+        replace(found, node=name)
+        for name in "ab"
+        for found in (node_probe.ok_result("memory", ""), node_probe.ok_result("gpus", ""))
     ]
     assert [(one.name, one.node) for one in node_probe._group_by_check(told)] == [
         ("memory", "a"),

@@ -14,7 +14,7 @@ from harness.execution.evaluate import RUNNERS
 from harness.execution.run import execute
 from harness.specs.kinds import EVALUATION_CONFIGS, KINDS
 from harness.specs.metrics import METRICS, Metric
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support import copy_declarations
 from tests.support.runs.nearest_mean import NearestMean, run_nearest_mean
@@ -77,7 +77,7 @@ def test_a_toy_evaluation_from_its_cell_to_its_number(
     (planned,) = json.loads(capsys.readouterr().out)["runs"]
     assert (planned["kind"], planned["key"]) == ("nearest_mean", member.evaluation_key)
 
-    runs = Runs(home / "runs")
+    runs = RunsFolder(home / "runs")
     write_spec(runs, member.subject)
     key = write_spec(runs, member.evaluation)
     record = execute(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))

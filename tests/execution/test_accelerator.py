@@ -27,7 +27,7 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import on_two_ranks
@@ -88,7 +88,7 @@ def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
 
     folder = tmp_path_factory.mktemp("kinds")
     for kind in CELLS:
-        runs = Runs(folder / kind / "runs")
+        runs = RunsFolder(folder / kind / "runs")
         context = RunContext(runs=str(runs.path), data=str(data), commit="test", device=str(DEVICE))
         write_spec(runs, SUBJECT)
         for spec in runs_of(kind):
@@ -98,7 +98,7 @@ def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
                 try:
                     execute(key, context, stop_requested=lambda: True)
                 except Stopped as stop:
-                    (runs.base(key) / "stopped").write_text(str(stop.step))
+                    (runs.run_folder(key) / "stopped").write_text(str(stop.step))
                     execute(key, context)
     return folder
 
@@ -108,7 +108,7 @@ def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
 @pytest.mark.parametrize("kind", CELLS)
 def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
     """Check that a run of each kind works on one device, from the first batch to the results, and can be resumed."""
-    runs = Runs(carried_out / kind / "runs")
+    runs = RunsFolder(carried_out / kind / "runs")
     for spec in runs_of(kind):
         record = runs.read(run_key(spec))
         assert record is not None
@@ -116,7 +116,7 @@ def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
         assert all(math.isfinite(value) for value in record.results.values())
         # A run that only tests the best candidate makes no updates, so it cannot be stopped after its first update.
         only_tests = isinstance(spec, Choice) and spec.retrain is None
-        assert (runs.base(record.key) / "stopped").exists() != only_tests
+        assert (runs.run_folder(record.key) / "stopped").exists() != only_tests
 
 
 @pytest.mark.slow
@@ -143,7 +143,7 @@ def rank_main(rank: int, folder: Path, data: Path, specs: list[Spec], stop_at: i
 
 def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int | None = None) -> list[Record]:
     """Execute runs on two ranks, optionally stopping them early, and return their records."""
-    runs = Runs(folder)
+    runs = RunsFolder(folder)
     keys = [write_spec(runs, spec) for spec in specs]
     on_two_ranks(rank_main, folder, data, specs, stop_at, accelerator=True)
     return [record for key in keys if (record := runs.read(key))]
@@ -155,7 +155,7 @@ def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
     specs = [spec for kind in CELLS for spec in runs_of(kind)]
     for spec in specs:
         prepare_dataset(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
-    write_spec(Runs(tmp_path), SUBJECT)
+    write_spec(RunsFolder(tmp_path), SUBJECT)
     records = carried_out_by_two(tmp_path, data, specs)
     assert [(record.key, record.state, record.error) for record in records] == [
         (run_key(spec), "done", None) for spec in specs
@@ -176,5 +176,5 @@ def test_resumption_on_two_ranks(tiny: tuple[Pretrain, Linear], tmp_path: Path, 
     resumed = carried_out_by_two(tmp_path / "two", data, [subject, evaluation])
     assert [(record.state, record.environment["world"]) for record in resumed] == [("done", 2)] * 2
     context = RunContext(runs=str(tmp_path / "one"), data=str(data), commit="test")
-    alone = execute(write_spec(Runs(tmp_path / "one"), subject), context)
+    alone = execute(write_spec(RunsFolder(tmp_path / "one"), subject), context)
     assert resumed[0].results == pytest.approx(alone.results, rel=1e-3)

@@ -19,7 +19,7 @@ from harness.models.resnet import Stem, recompute
 from harness.planning.cost_model import read_network_costs
 from harness.planning.machines import find_machine
 from harness.planning.throughput import measured_speeds
-from harness.tracking.runs_folder import UPDATE_CHECKS, Runs
+from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training import compilation
 from harness.training.distributed import Ranks
@@ -34,7 +34,7 @@ CPU = torch.device("cpu")
 @pytest.fixture(autouse=True)
 def _a_device_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat the CPU as a device that has a compiler."""
-    monkeypatch.setattr(compilation, "compiles_kernels", lambda _device: True)
+    monkeypatch.setattr(compilation, "can_compile_kernels", lambda _device: True)
 
 
 @pytest.fixture(params=[BYOL, SUPERVISED], ids=["byol", "supervised"])
@@ -70,16 +70,16 @@ def test_the_first_run_compares_both_variants(
 ) -> None:
     """Check that the first run compares compiled and plain updates on noise, and stores the result for later runs."""
     monkeypatch.setattr(compilation, "BLOCKS", (Stem,))  # test_update_check.py compiles whole networks
-    compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
-    (path,) = (tmp_path / UPDATE_CHECKS).iterdir()
+    compile_where_proven(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
+    (path,) = (tmp_path / UPDATE_CHECKS_FOLDER).iterdir()
     assert json.loads(path.read_text())["found"]["gradient_difference"] < 1e-2
     assert task.state.updates == 0
 
 
-def _without_compiler_on_rank_1(rank: int, runs: Runs) -> tuple[list[str], bool]:
+def _without_compiler_on_rank_1(rank: int, runs: RunsFolder) -> tuple[list[str], bool]:
     """Return this rank's notes for the run's record, and whether the rank tried to compile."""
-    compilation.compiles_kernels = lambda _device: rank == 0
-    compilation.missing_compiler = lambda _device: "there is no gcc" if rank == 1 else None
+    compilation.can_compile_kernels = lambda _device: rank == 0
+    compilation.compiler_warning = lambda _device: "there is no gcc" if rank == 1 else None
     # The original function need not be restored, because this process ends with the test.
     compile_check.compare = tried = Mock(side_effect=NotImplementedError)
     notes: list[str] = []
@@ -89,7 +89,9 @@ def _without_compiler_on_rank_1(rank: int, runs: Runs) -> tuple[list[str], bool]
 
 def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
     """Check that if one rank has no compiler, no rank compiles, and every rank notes the reason."""
-    assert on_two_ranks(_without_compiler_on_rank_1, Runs(tmp_path / "runs")) == [(["there is no gcc"], False)] * 2
+    assert (
+        on_two_ranks(_without_compiler_on_rank_1, RunsFolder(tmp_path / "runs")) == [(["there is no gcc"], False)] * 2
+    )
 
 
 def _wrong_on_rank_1(rank: int) -> UpdateCheck | None:
@@ -109,10 +111,10 @@ def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining | Supervi
         raise NotImplementedError("no such kernel")
 
     notes: list[str] = []
-    compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, notes.append, backend=backend)
+    compile_where_proven(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, notes.append, backend=backend)
     assert [note.startswith("updates are not compiled, because a trial failed") for note in notes] == [True]
     assert not compiled(task)
-    assert not (tmp_path / UPDATE_CHECKS).exists()
+    assert not (tmp_path / UPDATE_CHECKS_FOLDER).exists()
 
 
 @pytest.mark.parametrize(
@@ -139,7 +141,7 @@ def test_the_result_of_the_trial_applies_to_later_runs(
     for known in (lambda *_: found, None):
         monkeypatch.setattr(compile_check, "compare", known)
         notes: list[str] = []
-        used = compile_where_proven(task, "a-key", Runs(tmp_path / "runs"), CPU, notes.append, backend="eager")
+        used = compile_where_proven(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, notes.append, backend="eager")
         assert compiled(task) == used == uses
         assert [text in note for text, note in zip(says, notes, strict=True)] == [True] * len(says)
 
@@ -149,11 +151,11 @@ def test_the_planner_uses_the_measured_speed(
     task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gradient: float, update_s: float
 ) -> None:
     """Check that until a run has finished, plans use the speed that was measured when compilation was tested."""
-    runs, machine = Runs(tmp_path / "runs"), find_machine("cpu", "here")
+    runs, machine = RunsFolder(tmp_path / "runs"), find_machine("cpu", "here")
     assert not measured_speeds(runs, machine)
     monkeypatch.setattr(compile_check, "compare", lambda *_: checked(gradient, 2.0, 1.0))
     compile_where_proven(task, write_spec(runs, task.spec), runs, CPU, lambda _: None, backend="eager")
-    (tmp_path / UPDATE_CHECKS / "damaged.json").write_text("{")
+    (tmp_path / UPDATE_CHECKS_FOLDER / "damaged.json").write_text("{")
     (speed,) = measured_speeds(runs, machine).values()
     assert speed.tflops == pytest.approx(task.spec.work(read_network_costs(), {}).flops / task.total / update_s / 1e12)
 
@@ -170,8 +172,8 @@ def test_runs_that_recompute_activations_have_their_own_trial(
 
     monkeypatch.setattr(compile_check, "compare", compare)
     for _ in range(2):
-        compile_where_proven(task, "key", Runs(tmp_path / "runs"), CPU, pytest.fail)
+        compile_where_proven(task, "key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail)
     assert len(tried) == 1
     recompute(task.state.networks)
-    compile_where_proven(task, "key", Runs(tmp_path / "runs"), CPU, pytest.fail)
+    compile_where_proven(task, "key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail)
     assert len(tried) == 2

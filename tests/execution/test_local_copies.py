@@ -27,7 +27,7 @@ from harness.execution.run_observer import RunObserver
 from harness.planning.site import read_site
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 
@@ -52,7 +52,7 @@ def observer(tmp_path: Path) -> RunObserver:
 
 
 @pytest.fixture
-def opened(runs: Runs, shared: Path, scratch: Path, observer: RunObserver) -> Callable[..., Dataset]:
+def opened(runs: RunsFolder, shared: Path, scratch: Path, observer: RunObserver) -> Callable[..., Dataset]:
     """Return a function that opens the digits dataset in the same way as a run."""
 
     def opening(**changes: Any) -> Dataset:
@@ -93,12 +93,12 @@ def test_only_the_files_that_a_run_reads_are_copied(
 
 
 def test_a_run_reads_the_copy(
-    runs: Runs, shared: Path, scratch: Path, tiny: tuple[Pretrain, Linear], place: RunContext
+    runs: RunsFolder, shared: Path, scratch: Path, tiny: tuple[Pretrain, Linear], place: RunContext
 ) -> None:
     """Check that a run gives the same results with a local copy of its dataset, and replaces a damaged copy."""
     spec = tiny[0]
     place = replace(place, data=str(shared), scratch=str(scratch))
-    elsewhere = [Runs(runs.path.with_name(name)) for name in ("shared", "changed")]
+    elsewhere = [RunsFolder(runs.path.with_name(name)) for name in ("shared", "changed")]
     record = execute(write_spec(runs, spec), place)
     assert (copies(scratch), record.notes) == (["train.beton"], ())
     key = write_spec(elsewhere[0], spec)
@@ -257,7 +257,7 @@ def test_a_run_reads_the_shared_file_if_copying_fails(
 
 @pytest.mark.parametrize("waiting", [False, True], ids=["while it copies", "while it waits"])
 def test_a_requested_stop_ends_the_copying(
-    waiting: bool, runs: Runs, shared: Path, scratch: Path, tmp_path: Path
+    waiting: bool, runs: RunsFolder, shared: Path, scratch: Path, tmp_path: Path
 ) -> None:
     """Check that a requested stop ends copying or waiting for a copy, so that the run can stop at its next update."""
     place = RunContext(runs=str(runs.path), data=str(shared), commit="test", scratch=str(scratch))

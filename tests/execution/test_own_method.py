@@ -14,7 +14,7 @@ from harness.execution.standalone import train
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.runs.own_methods import EXAMPLES, own
 
 
@@ -31,9 +31,9 @@ def test_an_own_method_trains(name: str, tiny: tuple[Pretrain, Linear], data: Pa
         train(path, "cpu", 1, tmp_path, data)
     shutil.copy(EXAMPLES[name], method)
     assert train(path, "cpu", 1, tmp_path, data) == 0
-    runs, key = Runs(tmp_path / "runs"), run_key(spec)
+    runs, key = RunsFolder(tmp_path / "runs"), run_key(spec)
     record = runs.read(key)
     assert record is not None
     assert record.state == "done"
     assert record.cost["updates"] == 5
-    assert (runs.base(key) / "method.py").read_bytes() == EXAMPLES[name].read_bytes()
+    assert (runs.run_folder(key) / "method.py").read_bytes() == EXAMPLES[name].read_bytes()

@@ -18,7 +18,7 @@ from harness.execution.run import DiskFullError, execute
 from harness.scheduling.failures import describe_lost_worker
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from harness.training.pretraining import Pretraining
@@ -30,7 +30,7 @@ HANGS_S = 16.0  # seconds for which a rank hangs, four times the timeout of the 
 
 
 @pytest.fixture
-def rehearsal(runs: Runs, place: RunContext) -> RunContext:
+def rehearsal(runs: RunsFolder, place: RunContext) -> RunContext:
     """Return the context of a rehearsal that has already killed one of its runs on purpose."""
     runs.path.mkdir()
     (runs.path.parent / KILLED).touch()
@@ -38,7 +38,7 @@ def rehearsal(runs: Runs, place: RunContext) -> RunContext:
 
 
 def test_a_rehearsed_run_is_interrupted_once(
-    runs: Runs, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run in a rehearsal is interrupted once, uses few images, and reports the time of an update."""
     monkeypatch.setattr(local_copies, "EXCERPT_IMAGES", 256)
@@ -53,19 +53,19 @@ def test_a_rehearsed_run_is_interrupted_once(
     assert 0 < record.cost["update_s"] < record.cost["wall_s"]
 
 
-def test_a_missing_checkpoint_is_an_error(runs: Runs, rehearsal: RunContext, tiny: Tiny) -> None:
+def test_a_missing_checkpoint_is_an_error(runs: RunsFolder, rehearsal: RunContext, tiny: Tiny) -> None:
     """Check that a rehearsal fails if a checkpoint is missing, which shows that nodes do not share HARNESS_HOME."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
         execute(key, rehearsal)
-    for checkpoint in (runs.folder(key) / "checkpoints").iterdir():
+    for checkpoint in (runs.attempt_folder(key) / "checkpoints").iterdir():
         checkpoint.unlink()
     with pytest.raises(CheckpointLostError, match="HARNESS_HOME must be the same folder on every node"):
         execute(key, rehearsal)
 
 
 def test_a_disk_too_small_for_checkpoints_is_found(
-    runs: Runs, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run reports at its first update that the disk has no space for checkpoints."""
     full = OSError(errno.ENOSPC, "No space left on device")
@@ -94,7 +94,7 @@ def _hangs_on_one_rank(rank: int, context: RunContext, key: str) -> str | None:
 
 
 @pytest.mark.slow
-def test_a_hanging_rank_is_reported(runs: Runs, rehearsal: RunContext, tiny: Tiny) -> None:
+def test_a_hanging_rank_is_reported(runs: RunsFolder, rehearsal: RunContext, tiny: Tiny) -> None:
     """Check that a hanging rank is reported instead of blocking the others forever."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
@@ -125,7 +125,7 @@ def _exchange_from_the_cpu(_rank: int, context: RunContext, key: str) -> str | N
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="the simulated accelerator would replace CUDA")
 @pytest.mark.slow
-def test_a_collective_on_the_wrong_device_is_found(runs: Runs, rehearsal: RunContext, tiny: Tiny) -> None:
+def test_a_collective_on_the_wrong_device_is_found(runs: RunsFolder, rehearsal: RunContext, tiny: Tiny) -> None:
     """Check that a rehearsal finds tensors exchanged on a wrong device; a real run would fail after its last update."""
     schedule = replace(tiny[0].schedule, update_batch=256, statistics_batch=256)  # few updates: the device is slow
     key = write_spec(runs, replace(tiny[0], schedule=schedule))

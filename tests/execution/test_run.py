@@ -34,7 +34,7 @@ from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.code_digest import code_digest
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
 from harness.training.loop import DeviceFullError, Stopped
@@ -45,7 +45,7 @@ Tiny = tuple[Pretrain, Linear]
 EMPTY = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform"}
 
 
-def test_a_worker_reads_the_spec_of_the_driver(runs: Runs, tiny: Tiny) -> None:
+def test_a_worker_reads_the_spec_of_the_driver(runs: RunsFolder, tiny: Tiny) -> None:
     """Check that a worker reads the spec that the driver wrote, under the same key."""
     for spec in (*tiny, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)):
         key = write_spec(runs, spec)
@@ -53,7 +53,7 @@ def test_a_worker_reads_the_spec_of_the_driver(runs: Runs, tiny: Tiny) -> None:
         assert read_spec(runs, key) == spec
 
 
-def test_a_pretraining_and_its_evaluation(runs: Runs, place: RunContext, tiny: Tiny) -> None:
+def test_a_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check what a pretraining and its linear evaluation store: records, encoder, chosen learning rate and metrics."""
     subject, evaluation = tiny[0], replace(tiny[1], epochs=4)
     record = execute(write_spec(runs, subject), replace(place, checkpoint_seconds=3600.0))
@@ -65,18 +65,18 @@ def test_a_pretraining_and_its_evaluation(runs: Runs, place: RunContext, tiny: T
     assert record.cost["updates"] == 20
     assert record.cost["worker_s"] >= record.cost["first_update_s"] > 0
     assert (record.environment["world"], record.environment["compiled"]) == (1, False)
-    folder = runs.folder(record.key)
+    folder = runs.attempt_folder(record.key)
     assert [point.step for point in MetricLog(folder / "spool.jsonl").read()] == list(range(1, 21))
     assert not (folder / "checkpoints").exists(), "a finished run needs no checkpoints"
 
     measured = execute(write_spec(runs, evaluation), place)
     assert measured.state == "done"
     assert 30 < measured.results["linear_imagenet.top1"] <= measured.results["linear_imagenet.top5"] <= 100
-    assert measured.selection == json.loads((runs.folder(measured.key) / "selection.json").read_text())
+    assert measured.selection == json.loads((runs.attempt_folder(measured.key) / "selection.json").read_text())
     assert measured.selection["chosen"] in measured.selection["candidates"]
 
 
-def test_a_run_resumed_under_another_commit(runs: Runs, place: RunContext, tiny: Tiny) -> None:
+def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that the record of a run that was resumed under another commit names both commits."""
     key, asked = write_spec(runs, tiny[0]), itertools.count()
     with pytest.raises(Stopped):
@@ -86,12 +86,12 @@ def test_a_run_resumed_under_another_commit(runs: Runs, place: RunContext, tiny:
             execute(key, replace(place, commit="second"), stop_requested=lambda: True)
     record = execute(key, replace(place, commit="second"))
     assert record.state == "done"
-    assert [one.commit for one in record.origins] == ["first", "second"]
-    assert {one.code for one in record.origins} == {code_digest()}
+    assert [one.commit for one in record.code_versions] == ["first", "second"]
+    assert {one.code for one in record.code_versions} == {code_digest()}
 
 
 @pytest.mark.usefixtures("kept_checkpoints")
-def test_a_supervised_pretraining_and_its_evaluation(runs: Runs, place: RunContext, tiny: Tiny) -> None:
+def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a supervised pretraining scores the test images with its own classifier and saves its encoder."""
     subject = expand("extras", "laptop", seeds=1, cell="supervised").members[0].subject
     assert isinstance(subject, Pretrain)
@@ -100,7 +100,7 @@ def test_a_supervised_pretraining_and_its_evaluation(runs: Runs, place: RunConte
     assert (record.state, record.kind, record.flags) == ("done", "pretrain", {})
     assert set(record.results) == {f"pretrain.{name}" for name in ("loss", "train_top1", "top1", "top5")}
     assert record.results["pretrain.top1"] > 70
-    checkpoint = torch.load(max((runs.folder(record.key) / "checkpoints").iterdir()))["state"]["network"]
+    checkpoint = torch.load(max((runs.attempt_folder(record.key) / "checkpoints").iterdir()))["state"]["network"]
     assert record.results["pretrain.top1"] == pytest.approx(_top1(subject, checkpoint, Path(place.data)))
     measured = execute(write_spec(runs, replace(tiny[1], subject=record.key)), place)
     assert measured.results["linear_imagenet.top1"] > 70
@@ -124,7 +124,7 @@ def _top1(spec: Pretrain, state: dict[str, torch.Tensor], data: Path) -> float:
     return 100 * float(accuracy_score(batch.label, named))
 
 
-def test_a_fine_tuning_and_its_choice(runs: Runs, place: RunContext) -> None:
+def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> None:
     """Check that the better of two fine-tunings is chosen on the held-out split and tested without retraining."""
     member = expand("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
     encoder = replace(member.subject, seed=3)
@@ -146,10 +146,10 @@ def test_a_fine_tuning_and_its_choice(runs: Runs, place: RunContext) -> None:
     assert record.selection["scores"] == scores
     assert record.selection["chosen"] == record.selection["candidates"][best]
     assert keys[best] in str(record.selection["chosen"])
-    network = load_file(runs.folder(keys[best]) / "network.safetensors")
+    network = load_file(runs.attempt_folder(keys[best]) / "network.safetensors")
     assert record.results["finetune.top1"] == pytest.approx(_top1(_as_pretrained(first), network, Path(place.data)))
     assert record.results["finetune.top1"] <= record.results["finetune.top5"] <= 100
-    assert not (runs.folder(keys[1 - best]) / "network.safetensors").exists(), "nothing needs the other network"
+    assert not (runs.attempt_folder(keys[1 - best]) / "network.safetensors").exists(), "nothing needs the other network"
     again = execute(write_spec(runs, replace(choice, evaluation="semi")), place)
     assert again.selection["chosen"] == record.selection["chosen"]
     assert again.results["semi.top1"] == record.results["finetune.top1"]
@@ -163,7 +163,7 @@ def _as_pretrained(spec: Finetune) -> Pretrain:
     return subject
 
 
-def test_a_diverged_candidate_is_never_chosen(runs: Runs, place: RunContext, write: Any) -> None:
+def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
     """Check that a diverged fine-tuning is never selected as the best, and that nothing is tested if all diverged."""
     member = expand("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
     write_spec(runs, member.subject)
@@ -178,16 +178,16 @@ def test_a_diverged_candidate_is_never_chosen(runs: Runs, place: RunContext, wri
     assert keys[1] in str(record.selection["chosen"])
     none = execute(write_spec(runs, replace(member.evaluation, candidates=keys[:1])), place)
     assert (none.state, none.error, none.results) == ("diverged", "all 1 candidates diverged", {})
-    assert not (runs.folder(none.key) / "selection.json").exists()
+    assert not (runs.attempt_folder(none.key) / "selection.json").exists()
 
 
 @pytest.mark.usefixtures("kept_checkpoints")
-def test_the_saved_encoder_is_the_online_encoder(runs: Runs, place: RunContext, tiny: Tiny) -> None:
+def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that the saved encoder is the online encoder after the last update, with its running statistics."""
     key = write_spec(runs, tiny[0])
     execute(key, place)
-    encoder = load_file(runs.folder(key) / "encoder.safetensors")
-    checkpoint = torch.load(max((runs.folder(key) / "checkpoints").iterdir()))["state"]["networks"][0]
+    encoder = load_file(runs.attempt_folder(key) / "encoder.safetensors")
+    checkpoint = torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()))["state"]["networks"][0]
     kept = {name.removeprefix("encoder."): value for name, value in checkpoint.items() if name.startswith("encoder.")}
     assert encoder.keys() == kept.keys()
     assert all(torch.equal(encoder[name], kept[name]) for name in kept)
@@ -195,7 +195,7 @@ def test_the_saved_encoder_is_the_online_encoder(runs: Runs, place: RunContext, 
     assert all(torch.equal(loaded[name], kept[name]) for name in kept)
 
 
-def test_the_untrained_encoder_has_the_initial_weights(runs: Runs, tiny: Tiny) -> None:
+def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: Tiny) -> None:
     """Check that the `untrained` baseline has the initial weights of a pretraining with the same seed."""
     spec = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
     untrained = load_encoder(runs, write_spec(runs, spec)).state_dict()
@@ -203,7 +203,7 @@ def test_the_untrained_encoder_has_the_initial_weights(runs: Runs, tiny: Tiny) -
     assert all(torch.equal(untrained[name], started[name]) for name in started)
 
 
-def test_an_error_is_recorded_and_raised(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
     """Check that an error is recorded, with its traceback, and also raised to the caller."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(DataError):
@@ -213,13 +213,13 @@ def test_an_error_is_recorded_and_raised(runs: Runs, place: RunContext, tiny: Ti
     assert record.state == "failed"
     assert str(record.error).startswith("DataError: digits has not been prepared")
     assert record.ended_unix_s is not None
-    assert "in open_dataset" in (runs.folder(key) / "traceback.txt").read_text(), (
+    assert "in open_dataset" in (runs.attempt_folder(key) / "traceback.txt").read_text(), (
         "the traceback must name the place of the error"
     )
 
 
 def test_a_batch_that_the_ranks_cannot_share(
-    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the record contains a clear error if the ranks cannot divide the batch evenly."""
     monkeypatch.setattr("harness.training.distributed.world_and_rank", lambda: (3, 0))
@@ -235,9 +235,9 @@ class Killed(BaseException):
     """An exception that no code of a task catches, so that it ends the task as SIGKILL would."""
 
 
-def test_a_killed_run_resumes(runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_killed_run_resumes(runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a killed run is recorded as `running`, and that it resumes with the results of an undisturbed run."""
-    other = Runs(runs.path.parent / "undisturbed")
+    other = RunsFolder(runs.path.parent / "undisturbed")
     key = write_spec(runs, tiny[0])
     execute(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
     made = Pretraining.update
@@ -254,13 +254,15 @@ def test_a_killed_run_resumes(runs: Runs, place: RunContext, tiny: Tiny, monkeyp
     assert getattr(runs.read(key), "state", None) == "running"
     record = execute(key, place)
     assert record.state == "done"
-    one, two = (load_file(folder.folder(key) / "encoder.safetensors") for folder in (runs, other))
+    one, two = (load_file(folder.attempt_folder(key) / "encoder.safetensors") for folder in (runs, other))
     assert all(torch.equal(one[name], two[name]) for name in one)
-    assert [point.step for point in MetricLog(runs.folder(key) / "spool.jsonl").read()] == list(range(1, 21))
+    assert [point.step for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()] == list(range(1, 21))
     assert record.results == getattr(other.read(key), "results", None)
 
 
-def test_a_diverged_run_is_recorded(runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_diverged_run_is_recorded(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that a diverged run raises no error, records its last update and metrics, and saves no encoder."""
     made = Pretraining.update
 
@@ -278,11 +280,11 @@ def test_a_diverged_run_is_recorded(runs: Runs, place: RunContext, tiny: Tiny, m
     assert record.results["pretrain.updates"] == 5
     assert "pretrain.loss" not in record.results
     assert record.cost["wall_s"] > 0
-    assert not (runs.folder(key) / "encoder.safetensors").exists()
+    assert not (runs.attempt_folder(key) / "encoder.safetensors").exists()
 
 
 def test_a_full_gpu_outside_an_update(
-    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a lack of GPU memory is explained even if it is the augmentation that meets it."""
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))

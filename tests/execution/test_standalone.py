@@ -20,7 +20,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
 
 Tiny = tuple[Pretrain, Linear]
@@ -42,7 +42,7 @@ def test_a_pretraining_and_its_evaluation(
     said = capsys.readouterr().out
     assert f"done: {tmp_path / 'runs' / run_key(tiny[1])}" in said
     assert "linear_imagenet.top1: " in said
-    assert Runs(tmp_path / "runs").keys() == sorted(run_key(spec) for spec in tiny)
+    assert RunsFolder(tmp_path / "runs").keys() == sorted(run_key(spec) for spec in tiny)
 
 
 def test_errors_are_one_sentence(tiny: Tiny, data: Path, tmp_path: Path) -> None:
@@ -89,7 +89,7 @@ def test_an_untrained_encoder_needs_only_its_spec(tiny: Tiny, data: Path, tmp_pa
     untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     from harness.tracking.spec_file import write_spec  # noqa: PLC0415
 
-    key = write_spec(Runs(tmp_path / "runs"), untrained)
+    key = write_spec(RunsFolder(tmp_path / "runs"), untrained)
     evaluation = replace(tiny[1], subject=key, epochs=1)
     assert train(written(evaluation, tmp_path), "cpu", 1, tmp_path, data) == 0
 
@@ -103,7 +103,7 @@ def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest
     choice = replace(member.evaluation, candidates=(run_key(candidate),))
     with pytest.raises(ConfigError, match=f"evaluates {member.subject_key}, which has no encoder"):
         train(written(candidate, tmp_path), "cpu", 1, tmp_path, data)
-    write_spec(Runs(tmp_path / "runs"), member.subject)
+    write_spec(RunsFolder(tmp_path / "runs"), member.subject)
     with pytest.raises(ConfigError, match=f"needs candidate {run_key(candidate)}, which has not finished"):
         train(written(choice, tmp_path), "cpu", 1, tmp_path, data)
     assert train(written(candidate, tmp_path), "cpu", 1, tmp_path, data) == 0

@@ -20,7 +20,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import first_of, on_two_ranks
@@ -58,7 +58,7 @@ def place_of(home: Path, data: Path) -> RunContext:
 
 def bring(home: Path, data: Path, spec: Pretrain | Linear) -> None:
     """Execute a run on one worker until it ends."""
-    execute(write_spec(Runs(home), spec), place_of(home, data))
+    execute(write_spec(RunsFolder(home), spec), place_of(home, data))
 
 
 def rank_main(rank: int, key: str, place: RunContext, updates: int) -> None:
@@ -70,26 +70,26 @@ def rank_main(rank: int, key: str, place: RunContext, updates: int) -> None:
 
 def on_two(home: Path, data: Path, spec: Pretrain | Linear, updates: int = ALL) -> str:
     """Start or resume a run on two workers, for at most `updates` updates, and return its key."""
-    key = write_spec(Runs(home), spec)
+    key = write_spec(RunsFolder(home), spec)
     on_two_ranks(rank_main, key, place_of(home, data), updates)
     return key
 
 
 def losses(home: Path, key: str, kind: str) -> dict[int, float]:
     """Return the losses of a run by update."""
-    points = MetricLog(Runs(home).folder(key) / "spool.jsonl").read()
+    points = MetricLog(RunsFolder(home).attempt_folder(key) / "spool.jsonl").read()
     return {point.step: point.metrics[f"{kind}.loss"] for point in points}
 
 
 def worlds(*homes: Path, key: str) -> list[object]:
     """Return for each results folder how many workers finished the run."""
-    records = [Runs(home).read(key) for home in homes]
+    records = [RunsFolder(home).read(key) for home in homes]
     return [record and record.state == "done" and record.environment["world"] for record in records]
 
 
 def scores(home: Path, evaluated: str) -> object:
     """Return the held-out accuracy of a linear evaluation at each learning rate."""
-    record = Runs(home).read(evaluated)
+    record = RunsFolder(home).read(evaluated)
     assert record is not None
     return record.selection["scores"]
 
@@ -106,7 +106,10 @@ def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: t
     two, changed, both = tmp_path / "two", tmp_path / "changed", tmp_path / "both"
     key = on_two(two, data, subject, HALF)
     shutil.copytree(two, changed)
-    assert max(path.name for path in (Runs(two).folder(key) / "checkpoints").iterdir()) == f"checkpoint-{HALF:09d}.pt"
+    assert (
+        max(path.name for path in (RunsFolder(two).attempt_folder(key) / "checkpoints").iterdir())
+        == f"checkpoint-{HALF:09d}.pt"
+    )
     on_two(two, data, subject)
     bring(changed, data, subject)
     shutil.copytree(changed, both)

@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness.core.from_dict import structure
+from harness.core.from_dict import from_dict
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
 from harness.planning.site import Site
 from harness.specs.imported import Imported
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
 @pytest.fixture
-def here(runs: Runs, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+def here(runs: RunsFolder, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     """Return the settings for a checkout that has no tables and no imported encoders."""
     (tmp_path / "checkout" / "experiments" / "recipes").mkdir(parents=True)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
@@ -35,7 +35,7 @@ def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
         assert import_encoder(file, name, here.runs, "unknown", said.append) == 0
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
         described.pop("source")
-        return run_key(structure(Imported, {"kind": "imported", **described})), said
+        return run_key(from_dict(Imported, {"kind": "imported", **described})), said
 
     return run
 

@@ -24,7 +24,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.attempt import Attempt
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
 
@@ -74,7 +74,9 @@ def test_safetensors_export_and_import(
     assert imported(path, "back")[0] == key
 
 
-def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[str], Attempt], here: Site) -> None:
+def test_a_trained_encoder_is_exported(
+    runs: RunsFolder, tiny: Tiny, hold: Callable[[str], Attempt], here: Site
+) -> None:
     """Check that the encoder of a pretraining is exported under its default name in the working directory.
 
     The metadata of the file must contain the settings of the pretraining, from which its run key can be computed.
@@ -84,7 +86,7 @@ def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[s
         export_encoder(key, "safetensors", None, here.runs, silent)
     hold(key)
     state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
-    save_file(state, runs.folder(key) / "encoder.safetensors")
+    save_file(state, runs.attempt_folder(key) / "encoder.safetensors")
     export_encoder(key, "safetensors", None, here.runs, silent)
     with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
         facts = file.metadata()
@@ -98,7 +100,7 @@ def test_a_trained_encoder_is_exported(runs: Runs, tiny: Tiny, hold: Callable[[s
 
 
 def test_runs_that_cannot_be_exported(
-    runs: Runs, tiny: Tiny, here: Site, imported: Callable[..., tuple[str, list[str]]]
+    runs: RunsFolder, tiny: Tiny, here: Site, imported: Callable[..., tuple[str, list[str]]]
 ) -> None:
     """Check that an export is refused if timm or torchvision has no equivalent network, or if there is no encoder."""
     with pytest.raises(ConfigError, match="there is no run nonsense"):
@@ -112,6 +114,6 @@ def test_runs_that_cannot_be_exported(
         export_encoder(key, "safetensors", Path("checkout"), here.runs, silent)
     group = replace(tiny[0], model=replace(tiny[0].model, encoder="resnet18", norm="group"))
     key = write_spec(runs, group)
-    (runs.folder(key) / "encoder.safetensors").write_bytes(b"")
+    (runs.attempt_folder(key) / "encoder.safetensors").write_bytes(b"")
     with pytest.raises(ConfigError, match=r"group norm, torch padding .*, which torchvision has no model for"):
         export_encoder(key, "torchvision", None, here.runs, silent)

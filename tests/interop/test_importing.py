@@ -40,9 +40,9 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.garbage_collection import rubbish, unnamed
+from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 
@@ -54,7 +54,9 @@ def silent(_: str) -> None:
     """Accept a message without printing it."""
 
 
-def test_an_import_is_recorded_as_a_finished_run(runs: Runs, imported: Callable[..., tuple[str, list[str]]]) -> None:
+def test_an_import_is_recorded_as_a_finished_run(
+    runs: RunsFolder, imported: Callable[..., tuple[str, list[str]]]
+) -> None:
     """Check key, spec and record of an imported encoder, and its embeddings against those of BYOL's released code."""
     file = GOLDEN / "byol_small_checkpoint.pkl"
     key, said = imported(file)
@@ -74,7 +76,7 @@ def test_an_import_is_recorded_as_a_finished_run(runs: Runs, imported: Callable[
 
 
 def test_every_name_of_a_tensorflow_checkpoint_gives_the_same_run(
-    runs: Runs,
+    runs: RunsFolder,
     here: Site,
     imported: Callable[..., tuple[str, list[str]]],
     exported: Callable[..., Path],
@@ -131,7 +133,7 @@ def test_the_key_depends_on_the_tensors_only(imported: Callable[..., tuple[str, 
 
 
 def test_an_imported_encoder_is_evaluated_like_ours(
-    runs: Runs, place: RunContext, tiny: Tiny, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+    runs: RunsFolder, place: RunContext, tiny: Tiny, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
     """Check that an imported encoder gets the same evaluation results as the identical encoder of the harness."""
     torch.manual_seed(3)
@@ -156,7 +158,7 @@ cells:
 
 
 def test_a_table_cell_names_an_import(
-    runs: Runs, data: Path, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
+    runs: RunsFolder, data: Path, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
     """Check that a table can evaluate an imported encoder, which is never trained and is named below the table."""
     ours = CHECKOUT / "experiments"
@@ -171,11 +173,11 @@ def test_a_table_cell_names_an_import(
     )
     plan = make_plan([expansion], runs, MachineSpeeds(find_machine("cpu", "here")))
     check_imported_encoders(plan, runs)
-    assert [*rubbish(runs, tmp_path / "ray", []), *unnamed(runs, tmp_path / "ray", [])] == [], (
+    assert [*find_garbage(runs, tmp_path / "ray", []), *find_unreferenced_runs(runs, tmp_path / "ray", [])] == [], (
         "an imported encoder must not be deleted, because no run can replace it"
     )
     with pytest.raises(ConfigError, match=r"theirs.*imported encoder is not in .*harness import"):
-        check_imported_encoders(plan, Runs(tmp_path / "another"))
+        check_imported_encoders(plan, RunsFolder(tmp_path / "another"))
     layout = TableLayout(
         table="theirs",
         caption="",
@@ -226,10 +228,10 @@ def test_files_that_cannot_be_imported(
     assert not Path("checkout/experiments/imported").exists()
 
 
-def test_keys_do_not_depend_on_the_machine(imported: Callable[..., tuple[str, list[str]]], runs: Runs) -> None:
+def test_keys_do_not_depend_on_the_machine(imported: Callable[..., tuple[str, list[str]]], runs: RunsFolder) -> None:
     """Check that importing the same checkpoint gives the same run key on every machine."""
     key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
-    spec = json.loads((runs.folder(key) / "spec.json").read_text())
+    spec = json.loads((runs.attempt_folder(key) / "spec.json").read_text())
     assert spec == {
         "kind": "imported",
         "encoder": "basic-64-1x8-1x8-1x8-1x8",

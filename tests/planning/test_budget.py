@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
 from harness.config.table_file import table_ids
-from harness.core.from_dict import structure
+from harness.core.from_dict import from_dict
 from harness.planning.budget import runs_by_table, select_within_budget
 from harness.planning.cost_model import MachineSpeeds, RunCost, read_network_costs
 from harness.planning.disk_space import kept_disk_bytes
@@ -28,7 +28,7 @@ from harness.specs.pretraining import Subject
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 MACHINE = find_machine("h100", "here")
 SCALE = MachineSpeeds(MACHINE)
@@ -83,7 +83,7 @@ class Graph:
         return sum(spec.work(read_network_costs(), known).kept_bytes for spec in kept)
 
 
-class Remembered(Runs):
+class Remembered(RunsFolder):
     """A replacement for the folder of runs that holds only their states, in memory."""
 
     def __init__(self, graph: Graph) -> None:
@@ -95,7 +95,7 @@ class Remembered(Runs):
             return None
         spec = self._graph.specs[key]
         facts = {"key": key, "kind": spec.kind, "spec": plain(spec), "commit": "", "environment": {}}
-        return structure(Record, {**facts, "state": self._graph.states[key], "started_unix_s": 0.0})
+        return from_dict(Record, {**facts, "state": self._graph.states[key], "started_unix_s": 0.0})
 
 
 def planned(names: Collection[str], states: dict[str, str] | None = None) -> tuple[Plan, Graph]:

@@ -11,11 +11,11 @@ from harness.planning.cost_model import MachineSpeeds, Speed
 from harness.planning.gpu_sharing import with_gpu_sharing
 from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
 @pytest.mark.parametrize(("asked", "share"), [(None, 0.25), (0.5, 0.5), (1.0, 1.0)])
-def test_sharing_a_gpu_saves_only_idle_time(runs: Runs, asked: float | None, share: float) -> None:
+def test_sharing_a_gpu_saves_only_idle_time(runs: RunsFolder, asked: float | None, share: float) -> None:
     """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
     scale = MachineSpeeds(find_machine("h100", "here"))
     tiny, large = (make_plan([expand("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet"))

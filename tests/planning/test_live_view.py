@@ -19,7 +19,7 @@ from harness.planning import live_view, progress
 from harness.planning.live_view import LiveView, render_progress
 from harness.planning.plan import read_status
 from harness.planning.progress import RunSnapshot, run_title
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import Progress
 from tests.planning.test_progress import Planning, seen
 
@@ -37,7 +37,7 @@ def test_the_view_shows_running_runs(planned: Planning, two_cells: Expansion) ->
         assert part in text
 
 
-def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: Expansion, runs: Runs) -> None:
+def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: Expansion, runs: RunsFolder) -> None:
     """Check that the ETA follows from the planned costs of the runs, not from their number."""
     plan = planned(two_cells)
     watching = LiveView(plan, runs, lambda _: None)
@@ -52,14 +52,18 @@ def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: 
 
 
 def test_without_a_terminal_each_end_is_printed_once(
-    planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+    planned: Planning,
+    two_cells: Expansion,
+    runs: RunsFolder,
+    write: Callable[..., Any],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Check that the end of each run is printed once, but not for runs that had ended before the sweep started."""
     monkeypatch.setattr(live_view, "POLL_INTERVAL_S", 0.02)
     write(two_cells.members[0].subject, "done")
     said: list[str] = []
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
-        folder = runs.folder(two_cells.members[1].subject_key)
+        folder = runs.attempt_folder(two_cells.members[1].subject_key)
         folder.mkdir(parents=True)
         RunObserver(folder, lambda: None).progress(Progress(done=1, total=1, seconds=1.0, resumed_at=0))
         write(two_cells.members[1].subject, "done")
@@ -74,7 +78,11 @@ def test_without_a_terminal_each_end_is_printed_once(
 
 
 def test_the_view_continues_after_a_storage_error(
-    planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+    planned: Planning,
+    two_cells: Expansion,
+    runs: RunsFolder,
+    write: Callable[..., Any],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Check that the live view continues after an error of a network file system."""
     monkeypatch.setattr(live_view, "POLL_INTERVAL_S", 0.01)

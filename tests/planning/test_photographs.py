@@ -8,15 +8,15 @@ from harness.config.expand import expand
 from harness.planning.cost_model import MachineSpeeds, read_network_costs
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 
-def plan_of(runs: Runs, profile: str) -> Plan:
+def plan_of(runs: RunsFolder, profile: str) -> Plan:
     """Return a plan of Table 5b on H100s in which no run has finished."""
     return make_plan([expand("5b", profile, seeds=1)], runs, MachineSpeeds(find_machine("h100", "test")))
 
 
-def test_imagenet_on_h100s(runs: Runs) -> None:
+def test_imagenet_on_h100s(runs: RunsFolder) -> None:
     """Check disk space and CPU cores per GPU for ImageNet on H100s.
 
     For BYOL on an H100, docs/speed.md predicts 2,446 images/s, and the plan expects 0.85 times this speed. To load the
@@ -35,7 +35,7 @@ def test_imagenet_on_h100s(runs: Runs) -> None:
     assert (disks, cores) == (sorted(disks, reverse=True), sorted(cores, reverse=True))
 
 
-def test_datasets_in_memory_are_not_listed(runs: Runs) -> None:
+def test_datasets_in_memory_are_not_listed(runs: RunsFolder) -> None:
     """Check that the plan lists no disk space or CPU cores for the digits dataset, which fits in memory."""
     assert read_network_costs().photographs
     assert plan_of(runs, "laptop").stored() == []

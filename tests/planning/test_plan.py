@@ -15,7 +15,7 @@ from harness.config.expanded_table import Expansion
 from harness.planning.plan import Plan
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 Planning = Callable[..., Plan]
 Writing = Callable[..., Record]
@@ -63,7 +63,7 @@ def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: W
 
 
 def test_reading_the_status_writes_nothing(
-    planned: Planning, two_cells: Expansion, runs: Runs, hold: Callable[[str], Attempt]
+    planned: Planning, two_cells: Expansion, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that reading the status of runs changes no file or folder, so that it works in a read-only HARNESS_HOME."""
     lease = hold(two_cells.members[0].subject_key).folder / "lease.json"

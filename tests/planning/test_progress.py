@@ -15,7 +15,7 @@ from harness.execution.run_observer import RunObserver
 from harness.planning import progress as progress_module
 from harness.planning.plan import Plan, RunStatus
 from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, read_snapshots, run_title
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import Progress
 
 Planning = Callable[..., Plan]
@@ -63,12 +63,12 @@ def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansio
 
 
 def test_the_view_reads_the_state_of_runs_from_disk(
-    planned: Planning, two_cells: Expansion, runs: Runs, write: Callable[..., Any]
+    planned: Planning, two_cells: Expansion, runs: RunsFolder, write: Callable[..., Any]
 ) -> None:
     """Check that the view reads the state of runs from disk, whichever process executes them."""
     plan = planned(two_cells)
     write(plan.runs[0].spec, "running")
-    RunObserver(runs.folder(plan.runs[0].key), lambda: None).progress(
+    RunObserver(runs.attempt_folder(plan.runs[0].key), lambda: None).progress(
         Progress(done=1, total=1, seconds=1.0, resumed_at=0)
     )
     found = read_snapshots(plan, runs)
@@ -76,13 +76,13 @@ def test_the_view_reads_the_state_of_runs_from_disk(
     assert found[0].seen is not None
 
 
-def test_each_look_reads_few_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_look_reads_few_runs(planned: Planning, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each refresh reads only a few runs: first those of this sweep, and over time all others."""
     plan, read = planned(expand("5b", "laptop", seeds=20)), list[str]()
     begun = {run.key for run in plan.runs[-2 * progress_module.RUNS_PER_POLL :]}
     board = ProgressPoller(plan, runs, begun)
 
-    def read_status(_runs: Runs, key: str, _spec: object) -> RunStatus:
+    def read_status(_runs: RunsFolder, key: str, _spec: object) -> RunStatus:
         read.append(key)
         return "running"
 
@@ -100,12 +100,14 @@ def test_each_look_reads_few_runs(planned: Planning, runs: Runs, monkeypatch: py
     board.look(everything=True)
 
 
-def test_the_board_keeps_up_with_short_runs(planned: Planning, runs: Runs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_board_keeps_up_with_short_runs(
+    planned: Planning, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that the board does not fall behind if six runs begin between two refreshes, and each lasts for five."""
     plan, begun = planned(expand("5b", "laptop", seeds=20)), dict[str, int]()
     board, now = ProgressPoller(plan, runs, begun), 0
 
-    def read_status(_runs: Runs, key: str, _spec: object) -> RunStatus:
+    def read_status(_runs: RunsFolder, key: str, _spec: object) -> RunStatus:
         return "missing" if key not in begun else "done" if now >= begun[key] + 5 else "running"
 
     monkeypatch.setattr(progress_module, "read_status", read_status)
@@ -116,7 +118,7 @@ def test_the_board_keeps_up_with_short_runs(planned: Planning, runs: Runs, monke
 
 
 def test_a_run_that_makes_no_more_updates_is_named(
-    planned: Planning, runs: Runs, two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+    planned: Planning, runs: RunsFolder, two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a frozen run is reported once, but not a run that is only slow, compiling or being scored."""
     run, clock = planned(two_cells).runs[0], [1000.0]

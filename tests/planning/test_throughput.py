@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
-from harness.core.from_dict import structure
+from harness.core.from_dict import from_dict
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
@@ -24,7 +24,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import REHEARSAL, Runs
+from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 
 Writing = Callable[..., Record]
@@ -38,7 +38,7 @@ def a100() -> Machine:
 
 
 def test_speed_is_all_operations_divided_by_all_device_time(
-    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
 ) -> None:
     """Check that the speed of similar runs is their total number of operations divided by their total device time."""
     first, second, _ = two_cells.members
@@ -58,7 +58,7 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 
 
 def test_the_time_for_compiling_is_not_extrapolated(
-    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
     subject = two_cells.members[0].subject
@@ -70,7 +70,7 @@ def test_the_time_for_compiling_is_not_extrapolated(
 
 
 def test_other_seeds_are_planned_at_the_measured_time(
-    runs: Runs, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
 ) -> None:
     """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
     subject = two_cells.members[0].subject
@@ -82,13 +82,15 @@ def test_other_seeds_are_planned_at_the_measured_time(
 
 
 @pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
-def test_only_completed_runs_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine, state: str) -> None:
+def test_only_completed_runs_count(
+    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine, state: str
+) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
     write(two_cells.members[0].subject, state, cost={"worker_s": 8.0}, **ON_A100)
     assert measured_speeds(runs, a100) == {}
 
 
-def test_records_that_do_not_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine) -> None:
+def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine) -> None:
     """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
     first, second, third = two_cells.members
     subject = first.subject
@@ -98,7 +100,7 @@ def test_records_that_do_not_count(runs: Runs, write: Writing, two_cells: Expans
     odd = replace(subject, model=replace(subject.model, width=9))
     write(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
     write(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
-    damaged = runs.folder("0" * 16) / "record.json"
+    damaged = runs.attempt_folder("0" * 16) / "record.json"
     damaged.parent.mkdir()
     damaged.write_text("{")
     assert measured_speeds(runs, a100) == {}
@@ -130,18 +132,18 @@ def test_planned_hours_of_measured_runs_add_up(
     tmp_path_factory: pytest.TempPathFactory, tiny: tuple[Pretrain, Linear], seconds: list[float]
 ) -> None:
     """Check that the planned hours of measured runs add up to the hours they really took."""
-    runs, machine = Runs(tmp_path_factory.mktemp("runs")), find_machine("a100", "here")
+    runs, machine = RunsFolder(tmp_path_factory.mktemp("runs")), find_machine("a100", "here")
     specs = [replace(tiny[0], seed=seed) for seed in range(len(seconds))]
     for spec, one in zip(specs, seconds, strict=True):
         facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": plain(spec), "commit": ""}
-        runs.write(structure(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
+        runs.write(from_dict(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
     scale = MachineSpeeds(machine, measured_speeds(runs, machine))
     planned = sum(estimate_cost(spec, {}, scale).device_hours for spec in specs)
     assert planned == pytest.approx(sum(seconds) / 3600, rel=1e-9)
 
 
 def test_executed_runs_are_planned_at_the_time_they_took(
-    runs: Runs, place: RunContext, tiny: tuple[Pretrain, Linear]
+    runs: RunsFolder, place: RunContext, tiny: tuple[Pretrain, Linear]
 ) -> None:
     """Check that the plan reads the records of executed runs: it predicts the time that these runs took."""
     subject, evaluation = tiny
@@ -164,10 +166,12 @@ def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: Expansi
     assert device_seconds(record, a100) == 900
 
 
-def test_all_rehearsed_runs_of_a_form_count(runs: Runs, write: Writing, two_cells: Expansion, a100: Machine) -> None:
+def test_all_rehearsed_runs_of_a_form_count(
+    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
+) -> None:
     """Check that speeds measured in a rehearsal are averaged over all runs of the same kind, encoder and image size."""
     subjects = [member.subject for member in two_cells.members[:2]]
-    rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
+    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
         write_spec(rehearsal, spec)
         rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
@@ -178,10 +182,10 @@ def test_all_rehearsed_runs_of_a_form_count(runs: Runs, write: Writing, two_cell
     assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
 
 
-def test_a_rehearsed_logistic_regression_has_no_speed(runs: Runs, write: Writing, a100: Machine) -> None:
+def test_a_rehearsed_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
     """Check that a plan works after the rehearsal of a logistic regression, which has no updates to measure."""
     member = expand("3", "laptop", 1, "linear_byol_pets").members[0]
-    rehearsal = Runs(runs.path.parent / REHEARSAL / "runs")
+    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     for spec in (member.subject, member.evaluation):
         write_spec(rehearsal, spec)
     rehearsal.write(write(member.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))

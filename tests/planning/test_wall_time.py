@@ -18,7 +18,7 @@ from harness.planning.plan import Plan, PlannedRun
 from harness.planning.wall_time import SYNC_OVERHEAD_IMAGES, GpuAllocation, wall_hours
 from harness.specs.costs import Form
 from harness.specs.linear import Linear
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 pytest.importorskip("ray.tune")
 from harness.scheduling.demand import ResourceDemand
@@ -67,7 +67,7 @@ def driven(todo: list[PlannedRun], places: int) -> float:
     """Return the time at which the last run ends if the real scheduler assigns a run whenever a slot is free."""
     plan = Plan("imagenet", tuple(todo), {}, 0, MachineSpeeds(find_machine("h100", "here")))
     demands = {run.key: ResourceDemand(workers=1, cpus=1, gpu=0.0) for run in todo}
-    nodes, attempts = {"node": {"CPU": float(places)}}, RetryCounter(Runs(Path()))
+    nodes, attempts = {"node": {"CPU": float(places)}}, RetryCounter(RunsFolder(Path()))
     frontier = Scheduler(
         plan.missing, {"finished"}, lambda run: run.status, demands, lambda: nodes, attempts, pytest.fail
     )

@@ -20,7 +20,7 @@ from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
 TOP1 = "linear_imagenet.top1"
 
@@ -55,11 +55,11 @@ def filled(results: Mapping[str, tuple[str, ...]]) -> MemoryStore:
         for seed, told in enumerate(seeds):
             subject, evaluation = f"{cell}.{seed}", f"{cell}.{seed}.linear"
             if told in ("failed", "diverged"):
-                store.runs[subject] = Stored(subject, "r", told, "")
+                store.runs[subject] = TrackedRun(subject, "r", told, "")
             elif told != "pending":
                 flags = {"collapsed": told.endswith("*")}
-                store.runs[subject] = Stored(subject, "r", "done", "", {"pretrain.loss": 1.0}, flags)
-                store.runs[evaluation] = Stored(evaluation, "r", "done", "", {TOP1: float(told.rstrip("*"))})
+                store.runs[subject] = TrackedRun(subject, "r", "done", "", {"pretrain.loss": 1.0}, flags)
+                store.runs[evaluation] = TrackedRun(evaluation, "r", "done", "", {TOP1: float(told.rstrip("*"))})
     return store
 
 
@@ -113,9 +113,9 @@ def example() -> Callable[..., Table]:
                 metric: made_up(member.cell, metric, member.seed) if told == "done" else math.nan for metric in METRICS
             }
             if told in ("failed", "diverged"):
-                store.runs[of] = Stored(of, "r", told, "")
+                store.runs[of] = TrackedRun(of, "r", told, "")
             elif told != "pending":
-                store.runs |= {key: Stored(key, "r", "done", "", results) for key in (of, to)}
+                store.runs |= {key: TrackedRun(key, "r", "done", "", results) for key in (of, to)}
         return build_table(layout, expansion, collect_results(expansion, store))
 
     return build

@@ -32,10 +32,10 @@ from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.results import Live, Results
+from harness.tracking.results import LiveResults, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
-from harness.tracking.sqlite_store import store_at
-from harness.tracking.store import Store, Stored
+from harness.tracking.sqlite_store import open_tracking_store
+from harness.tracking.store import TrackedRun, TrackingStore
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")
@@ -98,7 +98,7 @@ def _record(key: str, told: Told, started: float) -> Record:
     )
 
 
-def _fill(store: Store, world: Mapping[str, Told | None]) -> None:
+def _fill(store: TrackingStore, world: Mapping[str, Told | None]) -> None:
     for key, told in world.items():
         if told is not None:
             store.put(_record(key, told, 1_000.0 + int(key[-4:], 16)), [], "1", {})
@@ -181,7 +181,7 @@ def test_any_store(data: st.DataObject, profile: str) -> None:
     wrong = Told("done", dict.fromkeys(METRICS, -1.0))
     others = _keys(_expansion("cifar10")) + [f"{number:016x}" for number in range(5)]
     _fill(store, dict.fromkeys(set(others) - set(world), wrong))
-    table = _check_all(expansion, Live(store, None), world)
+    table = _check_all(expansion, LiveResults(store, None), world)
     assert all(value >= 0 or value in _values(world) for n in table.numbers.values() for value in n.values.values())
 
 
@@ -196,7 +196,7 @@ def test_a_results_file_gives_the_same_files_as_the_store(data: st.DataObject) -
     expansion = _expansion("imagenet")
     store = MemoryStore()
     _fill(store, data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD))))
-    live = Live(store, None)
+    live = LiveResults(store, None)
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
         write_results_file(folder / "results.json.gz", live, _keys(expansion), "c0ffee")
@@ -264,13 +264,13 @@ def test_any_mlflow(mlflow_uri: str, renamed: Callable[[], Expansion], data: st.
     expansion = renamed()
     keys = _keys(expansion)
     world: dict[str, Told | None] = data.draw(st.fixed_dictionaries(dict.fromkeys(keys, TOLD)))
-    store = store_at(mlflow_uri)
+    store = open_tracking_store(mlflow_uri)
     _fill(store, {key: Told("done", dict.fromkeys(METRICS, -2.0)) for key in keys[:2] if world[key]})
     _fill(store, world)  # overwrites the results that the first two runs got in the line above
     doubled = next((key for key, told in world.items() if told and told.state == "done"), None)
     if doubled:
         _double(mlflow_uri, doubled)
-    stored = Live(store_at(mlflow_uri), None).find(keys)
+    stored = LiveResults(open_tracking_store(mlflow_uri), None).find(keys)
     told: dict[str, Any] = {}
     for key, run in _in_mlflow(mlflow_uri, keys):
         told.setdefault(key, run)
@@ -281,7 +281,7 @@ def test_any_mlflow(mlflow_uri: str, renamed: Callable[[], Expansion], data: st.
         for metric, value in one.results.items():
             logged = run.data.metrics[f"result.{metric}"]
             assert repr(logged) == repr(value) or (math.isinf(value) and abs(logged) == sys.float_info.max)
-    _check_all(expansion, Live(store_at(mlflow_uri), None), world)
+    _check_all(expansion, LiveResults(open_tracking_store(mlflow_uri), None), world)
 
 
 def test_retired_and_deleted_runs_leave_the_table() -> None:
@@ -291,7 +291,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
     good = Told("done", dict.fromkeys(METRICS, 50.0))
     world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), good)
     _fill(store, world)
-    _check_all(expansion, Live(store, None), world)
+    _check_all(expansion, LiveResults(store, None), world)
     first, second, third = (member.evaluation_key for member in expansion.members[:3])
     world |= {first: Told("retired", good.results), second: None, third: Told("done", dict.fromkeys(METRICS, 60.0))}
     store.forget(_record(second, good, 0.0))
@@ -299,7 +299,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
         told = world[key]
         assert told is not None
         store.put(_record(key, told, 9_000.0), [], "2", {})
-    table = _check_all(expansion, Live(store, None), world)
+    table = _check_all(expansion, LiveResults(store, None), world)
     assert table.numbers[expansion.members[0].cell, METRICS[0]].status == "partial"
 
 
@@ -310,6 +310,6 @@ def test_these_checks_detect_a_wrong_number() -> None:
     world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), Told("done", dict.fromkeys(METRICS, 50.0)))
     _fill(store, world)
     key = expansion.members[0].evaluation_key
-    store.runs[key] = Stored(key, "run", "done", "1", dict.fromkeys(METRICS, 50.5))
+    store.runs[key] = TrackedRun(key, "run", "done", "1", dict.fromkeys(METRICS, 50.5))
     with pytest.raises(AssertionError):
-        _check_all(expansion, Live(store, None), world)
+        _check_all(expansion, LiveResults(store, None), world)

@@ -10,15 +10,15 @@ from harness.config.expand import expand
 from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.results import Live
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import Stored
-from harness.tracking.sync import sync
+from harness.tracking.results import LiveResults
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackedRun
+from harness.tracking.sync import sync_runs
 
 
 def test_a_partly_finished_cell(tmp_path: Path) -> None:
     """Check what `harness explain` shows about a partly finished cell, both as JSON and as text."""
-    runs, store = Runs(tmp_path / "runs"), MemoryStore("sqlite:///x")
+    runs, store = RunsFolder(tmp_path / "runs"), MemoryStore("sqlite:///x")
     expansion = expand("5b", "laptop", 2, "byol")
     done = expansion.members[0]
     for key, kind, results in (
@@ -38,8 +38,8 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
             flags={"collapsed": False},
         )
         runs.write(record)
-    sync(runs, store, runs.keys())
-    facts = explain_cell(expansion, "byol", Live(store, runs))
+    sync_runs(runs, store, runs.keys())
+    facts = explain_cell(expansion, "byol", LiveResults(store, runs))
     assert json.loads(json.dumps(facts)) == json.loads(json.dumps(facts, default=str)), (
         "all values must have JSON types"
     )
@@ -66,8 +66,8 @@ def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -
     expansion, store = expand("5b", "laptop", 1, "byol"), MemoryStore()
     (member,) = expansion.members
     told = {"linear_imagenet.top1": 42.0}
-    store.runs[member.evaluation_key] = Stored(member.evaluation_key, "run", "done", "", told, {"odd": True})
-    (seed,) = explain_cell(expansion, "byol", Live(store, None))["seeds"]
+    store.runs[member.evaluation_key] = TrackedRun(member.evaluation_key, "run", "done", "", told, {"odd": True})
+    (seed,) = explain_cell(expansion, "byol", LiveResults(store, None))["seeds"]
     evaluation = seed["runs"]["evaluation"]
     assert (evaluation["state"], evaluation["results"], evaluation["flags"]) == ("done", told, {"odd": True})
     assert "commit" not in evaluation
@@ -78,8 +78,8 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     """Check that a supervised training, which evaluates itself, has no separate evaluation."""
     expansion, store = expand("9", "laptop", 1, "supervised_50x1"), MemoryStore()
     (member,) = expansion.members
-    store.runs[member.subject_key] = Stored(member.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {})
-    facts = explain_cell(expansion, "supervised_50x1", Live(store, None))
+    store.runs[member.subject_key] = TrackedRun(member.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {})
+    facts = explain_cell(expansion, "supervised_50x1", LiveResults(store, None))
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"
     assert list(seed["runs"]) == ["subject"]

@@ -20,8 +20,8 @@ from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
 from harness.planning.plan import Plan, subject_of
 from harness.planning.site import Site
-from harness.tracking.lease import read_owner
-from harness.tracking.runs_folder import Runs, last_attempt
+from harness.tracking.lease import read_lease
+from harness.tracking.runs_folder import RunsFolder, last_attempt_folder
 
 pytest.importorskip("ray.tune")
 from ray import tune
@@ -32,7 +32,7 @@ from harness.execution.context import RunContext
 from harness.scheduling import driver, ray_cluster, retries, watchdog
 from harness.scheduling.driver import DriverOutcome, execute_plan
 from harness.scheduling.scheduler import Scheduler
-from harness.tracking.attempt import Attempt, begin
+from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.record import Record
 
 pytestmark = pytest.mark.ray
@@ -47,7 +47,7 @@ class Killer(threading.Thread):
 
     def run(self) -> None:
         while not self.over.wait(0.05):
-            owner = read_owner(last_attempt(self._folder))
+            owner = read_lease(last_attempt_folder(self._folder))
             if owner is not None and owner.pid not in (*self.killed, os.getpid()):
                 self.killed.add(owner.pid)
                 os.kill(owner.pid, signal.SIGKILL)
@@ -59,7 +59,7 @@ def lines(folder: Path) -> list[dict[str, object]]:
 
 
 def test_an_unreadable_status_is_read_again_later(
-    runs: Runs, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run whose status cannot be read counts as running and is checked again later."""
     monkeypatch.setattr(driver, "read_status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
@@ -99,10 +99,10 @@ def test_a_finished_sweep_succeeds_despite_storage_errors(driven: Callable[..., 
 
 
 def test_nothing_is_written_into_a_run_that_cannot_be_read(
-    driven: Callable[..., DriverOutcome], runs: Runs, two_cells: Expansion
+    driven: Callable[..., DriverOutcome], runs: RunsFolder, two_cells: Expansion
 ) -> None:
     """Check that nothing is written into the folder of a run whose record is unreadable."""
-    folder = runs.folder(two_cells.members[0].subject_key)
+    folder = runs.attempt_folder(two_cells.members[0].subject_key)
     folder.mkdir(parents=True)
     (folder / "record.json").write_text("{")
     driven(finish)
@@ -125,7 +125,7 @@ def test_an_interrupted_sweep_raises_an_error(driven: Callable[..., DriverOutcom
 def test_runs_that_always_fail(
     tmp_path: Path,
     data: Path,
-    runs: Runs,
+    runs: RunsFolder,
     planned: Callable[..., Plan],
     two_cells: Expansion,
     monkeypatch: pytest.MonkeyPatch,
@@ -135,11 +135,11 @@ def test_runs_that_always_fail(
     monkeypatch.setattr(retries, "ERROR_RETRIES", 1)
     plan = planned(two_cells)
     poison, raising = (run for run in plan.runs if run.kind == "pretrain")
-    runs.folder(raising.key).mkdir(parents=True)
-    (runs.folder(raising.key) / "spool.jsonl").mkdir()  # makes the run fail, because it cannot write this file
+    runs.attempt_folder(raising.key).mkdir(parents=True)
+    (runs.attempt_folder(raising.key) / "spool.jsonl").mkdir()  # makes the run fail, because it cannot write this file
     began_unix_s = time.time()
     site, said = Site(home=tmp_path, data=data, tracking_uri=""), list[str]()
-    killer = Killer(runs.folder(poison.key))
+    killer = Killer(runs.attempt_folder(poison.key))
     killer.start()
     outcome = execute_plan(plan, site, said.append)
     killer.over.set()
@@ -150,7 +150,7 @@ def test_runs_that_always_fail(
     states = {key: (record and record.state) for key in runs.keys() for record in [runs.read(key)]}  # noqa: SIM118
     assert states == {untrained.key: "done", poison.key: "failed", raising.key: "failed"}
     assert len(killer.killed) == 2
-    died, raised = lines(runs.base(poison.key)), lines(runs.base(raising.key))
+    died, raised = lines(runs.run_folder(poison.key)), lines(runs.run_folder(raising.key))
     assert [line["fault"] for line in (*died, *raised)] == ["node or worker"] * 2 + ["run"] * 2
     assert "its process died" in outcome.reasons[poison.key]
     assert "IsADirectoryError" in outcome.reasons[raising.key]
@@ -165,7 +165,7 @@ def test_runs_that_always_fail(
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_trials_start_together_and_reuse_processes(
-    tmp_path: Path, runs: Runs, planned: Callable[..., Plan], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, runs: RunsFolder, planned: Callable[..., Plan], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that Tune starts several trials at once, and reuses processes although other runs have two workers."""
     pending = list[int]()
@@ -181,9 +181,9 @@ def test_trials_start_together_and_reuse_processes(
             environment={"pid": os.getpid()},
             started_unix_s=began,
         )
-        attempt = begin(Runs(Path(context.runs)), key, lambda _: record)
+        attempt = begin_attempt(RunsFolder(Path(context.runs)), key, lambda _: record)
         assert isinstance(attempt, Attempt)
-        attempt.end(record.ended("done", time.time()))
+        attempt.end(record.with_end("done", time.time()))
         attempt.release()
         tune.report({"state": "done"})
 
@@ -193,7 +193,7 @@ def test_trials_start_together_and_reuse_processes(
     monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
     monkeypatch.setattr(watchdog.Watchdog, "on_step_begin", count)
     monkeypatch.setattr(driver, "_trainable", trial_without_training)
-    monkeypatch.setattr(ray_cluster, "cores", lambda: 4)
+    monkeypatch.setattr(ray_cluster, "usable_cores", lambda: 4)
     plan = planned(expand("5b", "laptop", seeds=4))
     outcome = execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
     assert (outcome.failed, outcome.skipped) == ((), ())

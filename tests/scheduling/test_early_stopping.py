@@ -26,7 +26,7 @@ from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import STOPPED, Scheduler
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import STOPPED_EARLY, Runs
+from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 from tests.support import CHECKOUT
 
 TRIALS = 12
@@ -37,7 +37,7 @@ SCORES = np.random.RandomState(0).uniform(20, 90, (TRIALS, len(UPDATES)))
 class Driver:
     """A sweep of a search with the real scheduler, whose trainings report SCORES instead of training."""
 
-    def __init__(self, planned: Callable[..., Plan], runs: Runs, write: Callable[..., Record]) -> None:
+    def __init__(self, planned: Callable[..., Plan], runs: RunsFolder, write: Callable[..., Record]) -> None:
         self.planned, self.runs, self.write = planned, runs, write
         self.said: list[str] = []
         self.ends: dict[str, str] = {}  # the states of the runs that end before their first measurement
@@ -79,7 +79,7 @@ class Driver:
         key = config["key"]
         if key in self.keys and key not in self.ends:
             self.write(self.plan.specs[key], "running")
-            observer = RunObserver(self.runs.folder(key), lambda: None, rung_update=config["rung_update"])
+            observer = RunObserver(self.runs.attempt_folder(key), lambda: None, rung_update=config["rung_update"])
             for update, score in list(zip(UPDATES, SCORES[self.keys.index(key)], strict=True))[self.made(key) :]:
                 observer.report(update - 1, {"pretrain.loss": 1.0})
                 assert not observer.stopping()
@@ -90,7 +90,7 @@ class Driver:
 
     def made(self, key: str) -> int:
         """Return how many tenths of its updates a training has made."""
-        return len(MetricLog(self.runs.folder(key) / "spool.jsonl").read()) // 2
+        return len(MetricLog(self.runs.attempt_folder(key) / "spool.jsonl").read()) // 2
 
     def tenths(self) -> list[int]:
         return [self.made(key) for key in self.keys]
@@ -101,7 +101,7 @@ def driver(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     planned: Callable[..., Plan],
-    runs: Runs,
+    runs: RunsFolder,
     write: Callable[..., Record],
 ) -> Driver:
     monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
@@ -168,7 +168,9 @@ def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.Captu
     after = expand("mine", "laptop")
     assert after.stopped == stopped
     assert len(driver.said) == len(stopped)
-    assert {key for key in driver.keys if (driver.runs.folder(key) / STOPPED_EARLY).exists()} == stopped.keys()
+    assert {
+        key for key in driver.keys if (driver.runs.attempt_folder(key) / STOPPED_EARLY_FILE).exists()
+    } == stopped.keys()
     assert replace(after, stopped={}).runs().keys() - after.runs().keys() == driver.scheduler.dropped
     assert len(driver.scheduler.dropped) == 2 * len(stopped)
     capsys.readouterr()

@@ -17,7 +17,7 @@ from harness.core.signals import DriverShutdown, StoppedBySignal
 @pytest.fixture(autouse=True)
 def handlers() -> Iterator[None]:
     """Check after each test that the previous signal handlers are restored."""
-    before = {number: signal.getsignal(number) for number in (*signals.SIGNALS, signal.SIGALRM)}
+    before = {number: signal.getsignal(number) for number in (*signals.STOP_SIGNALS, signal.SIGALRM)}
     yield
     assert {number: signal.getsignal(number) for number in before} == before
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0), "an alarm is still set"
@@ -33,14 +33,14 @@ class Sweep:
         """Send the given signals to this process; `wait` says whether the sweep then still waits for its runs."""
         with DriverShutdown() as end:
             end.let_runs_finish(self.stop, self._close, self.said.append)
-            end.check()
+            end.raise_if_stopped()
             for number in numbers:
                 os.kill(os.getpid(), number)
                 time.sleep(0.05)
                 assert self.stop.exists()
             if wait:
                 tune()
-            end.check()
+            end.raise_if_stopped()
 
     def _close(self) -> None:
         self.closed += 1
@@ -67,12 +67,12 @@ def leave(code: int) -> None:
         raise SystemExit(code)
 
 
-@pytest.mark.parametrize("number", signals.SIGNALS)
+@pytest.mark.parametrize("number", signals.STOP_SIGNALS)
 def test_the_first_signal_requests_a_stop_and_the_second_ends_the_sweep(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: signal.Signals
 ) -> None:
     """Check that after the first signal there is a stop file and no run starts, and that the second ends the sweep."""
-    monkeypatch.setattr(signals, "ECHO_SECONDS", 0.01)
+    monkeypatch.setattr(signals, "DUPLICATE_SIGNAL_SECONDS", 0.01)
     sweep = Sweep(tmp_path / "stop")
     with pytest.raises(StoppedBySignal) as end:
         sweep.go(number, signal.SIGINT, wait=True)
@@ -90,7 +90,7 @@ def test_a_sweep_whose_runs_stop_in_time(tmp_path: Path) -> None:
 
 def test_a_signal_that_is_repeated_at_once_counts_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a signal sent several times in a row, as by the command `timeout`, counts as only one signal."""
-    monkeypatch.setattr(signals, "ECHO_SECONDS", 60.0)
+    monkeypatch.setattr(signals, "DUPLICATE_SIGNAL_SECONDS", 60.0)
     sweep = Sweep(tmp_path / "stop")
     with pytest.raises(StoppedBySignal) as end:
         sweep.go(signal.SIGTERM, signal.SIGTERM, signal.SIGTERM, wait=False)
@@ -100,14 +100,14 @@ def test_a_signal_that_is_repeated_at_once_counts_once(tmp_path: Path, monkeypat
 
 def test_a_sweep_does_not_wait_forever_for_its_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a sweep gives up waiting for its runs before a job scheduler would kill it."""
-    assert signals.PATIENCE_SECONDS < 30
-    monkeypatch.setattr(signals, "PATIENCE_SECONDS", 0.5)
+    assert signals.GRACE_SECONDS < 30
+    monkeypatch.setattr(signals, "GRACE_SECONDS", 0.5)
     with pytest.raises(StoppedBySignal) as end:
         Sweep(tmp_path / "stop").go(signal.SIGTERM, wait=True)
     assert end.value.signal == signal.SIGTERM
 
 
-@pytest.mark.parametrize("number", signals.SIGNALS)
+@pytest.mark.parametrize("number", signals.STOP_SIGNALS)
 def test_a_signal_before_the_first_run_ends_the_sweep_at_once(number: signal.Signals) -> None:
     """Check that a signal ends the sweep immediately if no run has started."""
     with pytest.raises(StoppedBySignal) as end:

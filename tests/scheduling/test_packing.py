@@ -20,7 +20,7 @@ from harness.planning.machines import find_machine
 from harness.scheduling import scheduler
 from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import Scheduler
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.planning.test_wall_time import sweeps
 
 STEPS = 2000  # a simulated sweep that has not ended after so many steps counts as hanging
@@ -93,7 +93,7 @@ def test_every_run_gets_its_turn(
 
     nodes = {"node": {"CPU": 100.0, "GPU": float(gpus)}}
     searcher = Scheduler(
-        plan.missing, {"finished"}, look, demands, lambda: nodes, RetryCounter(Runs(Path())), pytest.fail
+        plan.missing, {"finished"}, look, demands, lambda: nodes, RetryCounter(RunsFolder(Path())), pytest.fail
     )
     with mock.patch.object(scheduler, "STATUS_POLL_INTERVAL_S", 0.0):
         while (answer := searcher.suggest(str(len(trials)))) != Searcher.FINISHED:
@@ -178,7 +178,7 @@ def test_every_run_gets_its_turn_while_nodes_join_and_leave(
     def look(run: PlannedRun) -> RunStatus:
         return "running" if any(trials[trial].key == run.key for trial in cluster.going) else "interrupted"
 
-    attempts = RetryCounter(Runs(Path()))
+    attempts = RetryCounter(RunsFolder(Path()))
     searcher = Scheduler(plan.missing, {"finished"}, look, demands, lambda: cluster.living, attempts, said.append)
     with (
         mock.patch.object(scheduler, "STATUS_POLL_INTERVAL_S", 0.0),

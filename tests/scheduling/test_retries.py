@@ -18,7 +18,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 pytest.importorskip("ray.tune")
 from ray import cloudpickle
@@ -34,14 +34,14 @@ Write = Callable[..., Record]
 
 
 @pytest.fixture
-def begun(write: Write, tiny: Tiny, runs: Runs) -> str:
+def begun(write: Write, tiny: Tiny, runs: RunsFolder) -> str:
     """Return the key of a run that has started."""
     key = write(tiny[0], "running").key
-    assert runs.folder(key).is_dir()
+    assert runs.attempt_folder(key).is_dir()
     return key
 
 
-def test_own_errors_and_losses_are_counted_separately(runs: Runs, begun: str) -> None:
+def test_own_errors_and_losses_are_counted_separately(runs: RunsFolder, begun: str) -> None:
     """Check that after ten lost workers, a run can still fail three times by its own errors."""
     tried = RetryCounter(runs)
     for _ in range(retries.LOST_WORKER_RETRIES):
@@ -54,7 +54,7 @@ def test_own_errors_and_losses_are_counted_separately(runs: Runs, begun: str) ->
     assert "ValueError: a batch of 3 (attempt 13;" in tried.failure_reason(begun)
 
 
-def test_a_run_that_always_loses_its_worker_fails(runs: Runs, begun: str) -> None:
+def test_a_run_that_always_loses_its_worker_fails(runs: RunsFolder, begun: str) -> None:
     """Check that a run that loses its worker every time is recorded as failed, with the reason."""
     tried = RetryCounter(runs)
     for _ in range(retries.LOST_WORKER_RETRIES + 1):
@@ -67,12 +67,12 @@ def test_a_run_that_always_loses_its_worker_fails(runs: Runs, begun: str) -> Non
     assert record.state == "failed"
     assert record.error is not None
     assert record.error.startswith("its process died: killed, crashed, or out of memory (attempt 11;")
-    assert not (runs.folder(begun) / "lease.json").exists()
+    assert not (runs.attempt_folder(begun) / "lease.json").exists()
 
 
-def test_losses_are_counted_anew_after_progress(runs: Runs, begun: str) -> None:
+def test_losses_are_counted_anew_after_progress(runs: RunsFolder, begun: str) -> None:
     """Check that the count of lost workers restarts after each new checkpoint, so that long runs survive preemption."""
-    tried, folder = RetryCounter(runs), runs.folder(begun) / "checkpoints"
+    tried, folder = RetryCounter(runs), runs.attempt_folder(begun) / "checkpoints"
     folder.mkdir()
     for step in range(3 * retries.LOST_WORKER_RETRIES):
         (folder / f"checkpoint-{step:09d}.pt").touch()
@@ -83,7 +83,7 @@ def test_losses_are_counted_anew_after_progress(runs: Runs, begun: str) -> None:
     assert tried.spent(begun)
 
 
-def test_an_attempt_without_a_free_slot_does_not_count(runs: Runs, begun: str) -> None:
+def test_an_attempt_without_a_free_slot_does_not_count(runs: RunsFolder, begun: str) -> None:
     """Check that waiting for CPUs and GPUs uses up no retries in the first hour, and is reported once."""
     said: list[str] = []
     minutes = itertools.count()
@@ -91,11 +91,11 @@ def test_an_attempt_without_a_free_slot_does_not_count(runs: Runs, begun: str) -
     for _ in range(3 * retries.LOST_WORKER_RETRIES):
         tried.note(begun, raised(PlacementError("no room")))
     assert not tried.spent(begun)
-    assert not (runs.base(begun) / "attempts.jsonl").exists()
+    assert not (runs.run_folder(begun) / "attempts.jsonl").exists()
     assert [begun in line and "no room" in line for line in said] == [True]
 
 
-def test_a_run_without_a_free_slot_fails_in_the_end(runs: Runs, begun: str) -> None:
+def test_a_run_without_a_free_slot_fails_in_the_end(runs: RunsFolder, begun: str) -> None:
     """Check that each hour of waiting for CPUs and GPUs counts as a lost worker, so that the waiting ends."""
     hours = itertools.count()
     tried = RetryCounter(runs, say=[].append, clock=lambda: retries.PLACEMENT_TIMEOUT_S * next(hours))
@@ -106,13 +106,13 @@ def test_a_run_without_a_free_slot_fails_in_the_end(runs: Runs, begun: str) -> N
     assert tried.failure_reason(begun).startswith("no room (attempt 11;")
 
 
-def test_each_attempt_is_recorded(runs: Runs, begun: str, hold: Callable[[str], Attempt]) -> None:
+def test_each_attempt_is_recorded(runs: RunsFolder, begun: str, hold: Callable[[str], Attempt]) -> None:
     """Check that time, node, cause and error of each attempt are recorded, and that a later sweep adds to this list."""
     attempt = hold(begun)
     RetryCounter(runs).note(begun, raised(WorkerLostError("rank 1: its node died")))
     attempt.release()
     RetryCounter(runs).note(begun, raised(OWN))
-    lines = [json.loads(line) for line in (runs.base(begun) / "attempts.jsonl").read_text().splitlines()]
+    lines = [json.loads(line) for line in (runs.run_folder(begun) / "attempts.jsonl").read_text().splitlines()]
     assert [(line["fault"], line["what"]) for line in lines] == [
         ("node or worker", "rank 1: its node died"),
         ("run", "ValueError: a batch of 3"),
@@ -121,7 +121,7 @@ def test_each_attempt_is_recorded(runs: Runs, begun: str, hold: Callable[[str], 
     assert lines[0]["time_unix_s"] <= lines[1]["time_unix_s"]
 
 
-def test_the_record_s_error_takes_precedence_over_ray_s(runs: Runs, tiny: Tiny, write: Write) -> None:
+def test_the_record_s_error_takes_precedence_over_ray_s(runs: RunsFolder, tiny: Tiny, write: Write) -> None:
     """Check that the reported reason for a failure is the error in the run's record, not the error that Ray reports."""
     key = write(tiny[0], "failed", error="DiskFullError: no space is left").key
     tried = RetryCounter(runs)
@@ -129,7 +129,9 @@ def test_the_record_s_error_takes_precedence_over_ray_s(runs: Runs, tiny: Tiny, 
     assert tried.failure_reason(key).startswith("DiskFullError: no space is left (attempt 1;")
 
 
-def test_a_storage_error_does_not_lose_an_attempt(runs: Runs, begun: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_storage_error_does_not_lose_an_attempt(
+    runs: RunsFolder, begun: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that a storage error while an attempt is recorded neither ends the sweep nor loses the attempt."""
     stale = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
     tried = RetryCounter(runs)
@@ -142,7 +144,7 @@ def test_a_storage_error_does_not_lose_an_attempt(runs: Runs, begun: str, monkey
 
 
 @pytest.mark.parametrize("kept", [True, False])
-def test_errors_of_tune_s_trials_are_recorded(runs: Runs, begun: str, tmp_path: Path, kept: bool) -> None:
+def test_errors_of_tune_s_trials_are_recorded(runs: RunsFolder, begun: str, tmp_path: Path, kept: bool) -> None:
     """Check that a trial's error is read from Ray Tune's pickled exception or, if there is none, from its text file."""
     error, words = tmp_path / "error.pkl", tmp_path / "error.txt"
     error.write_bytes(pickle.dumps(RayActorError()))
@@ -154,11 +156,11 @@ def test_errors_of_tune_s_trials_are_recorded(runs: Runs, begun: str, tmp_path: 
     FailureCallback(tried, pytest.fail, pytest.fail).on_trial_error(0, [trial], trial)
     what = "its process died" if kept else "the runtime environment could not be made"
     assert tried.failure_reason(begun).startswith(what)
-    line = json.loads((runs.base(begun) / "attempts.jsonl").read_text())
+    line = json.loads((runs.run_folder(begun) / "attempts.jsonl").read_text())
     assert line["fault"] == "node or worker"
 
 
-def test_an_unsuitable_node_is_refused(runs: Runs, begun: str, tmp_path: Path) -> None:
+def test_an_unsuitable_node_is_refused(runs: RunsFolder, begun: str, tmp_path: Path) -> None:
     """Check that the sweep learns of such a node from the error alone, and that the run loses none of its retries."""
     error, refused, said = tmp_path / "error.pkl", list[str](), list[str]()
     error.write_bytes(cloudpickle.dumps(raised(UnsuitableNodeError("node b has no folder /data", "b1"))))

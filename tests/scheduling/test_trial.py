@@ -25,9 +25,9 @@ from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED, trial_resou
 from harness.scheduling.versions import package_versions
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.tracking.attempt import BusyError, TakenOverError
+from harness.tracking.attempt import RunBusyError, TakenOverError
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import Stopped
 
 QUARTER = ResourceDemand(workers=1, cpus=2, gpu=0.25)
@@ -67,7 +67,7 @@ def test_a_trial_uses_the_device_of_its_demand(
         assert (key, companions) == ("k", ["c"])
         places.append(place)
         if len(places) == 2:
-            raise BusyError("another process")
+            raise RunBusyError("another process")
         if len(places) == 3:
             raise Stopped(7)
         if len(places) == 4:
@@ -142,7 +142,7 @@ DEAD = WorkerHealthCheckFailedError("gone", ActorDiedError())
 )
 def test_how_errors_of_ranks_are_interpreted(
     reported: list[dict[str, str]],
-    runs: Runs,
+    runs: RunsFolder,
     tiny: tuple[Pretrain, Linear],
     write: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,

@@ -21,7 +21,7 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 pytest.importorskip("ray.tune")
@@ -50,7 +50,7 @@ def photos(tiny: tuple[Pretrain, Linear], data: Path) -> Pretrain:
 @pytest.mark.ffcv
 @pytest.mark.timeout(600)
 def test_two_workers_make_the_same_updates_as_one(
-    photos: Pretrain, two_cells: Expansion, planned: Callable[..., Plan], runs: Runs, data: Path, tmp_path: Path
+    photos: Pretrain, two_cells: Expansion, planned: Callable[..., Plan], runs: RunsFolder, data: Path, tmp_path: Path
 ) -> None:
     """Check that two workers and one process reach the same losses, weights and batch-norm statistics."""
     key = run_key(photos)
@@ -62,7 +62,7 @@ def test_two_workers_make_the_same_updates_as_one(
     outcome = execute_plan(plan, Site(home=runs.path.parent, data=data, tracking_uri="", workers=2), said.append)
     assert (outcome.failed, outcome.skipped) == ((), ()), said
 
-    alone = Runs(tmp_path / "alone")
+    alone = RunsFolder(tmp_path / "alone")
     write_spec(alone, photos)
     execute(key, RunContext(runs=str(alone.path), data=str(data), commit="test"))
     worlds = [record.environment["world"] for one in (runs, alone) if (record := one.read(key))]
@@ -72,18 +72,21 @@ def test_two_workers_make_the_same_updates_as_one(
     check_states(runs, alone, key)
 
 
-def losses(runs: Runs, key: str) -> dict[int, float]:
+def losses(runs: RunsFolder, key: str) -> dict[int, float]:
     """Return the losses of a run by update."""
-    return {point.step: point.metrics["pretrain.loss"] for point in MetricLog(runs.folder(key) / "spool.jsonl").read()}
+    return {
+        point.step: point.metrics["pretrain.loss"]
+        for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
+    }
 
 
-def check_states(together: Runs, alone: Runs, key: str) -> None:
+def check_states(together: RunsFolder, alone: RunsFolder, key: str) -> None:
     """Check that the encoders of two runs have nearly equal weights and batch-norm statistics.
 
     All weights are compared as one long vector, because some single tensors contain only rounding errors: the gradient
     of a bias before batch norm is 0.
     """
-    two, one = (load_file(runs.folder(key) / "encoder.safetensors") for runs in (together, alone))
+    two, one = (load_file(runs.attempt_folder(key) / "encoder.safetensors") for runs in (together, alone))
     assert two.keys() == one.keys()
     for ending in (("weight", "bias"), "running_mean", "running_var"):
         names = [name for name in one if name.endswith(ending)]

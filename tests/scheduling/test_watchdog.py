@@ -13,11 +13,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.core.processes import process_space
+from harness.core.processes import pid_namespace_id
 from harness.execution.progress_file import RunProgress
 from harness.tracking.attempt import Attempt
-from harness.tracking.lease import LEASE, Owner, _began, write_lease
-from harness.tracking.runs_folder import Runs
+from harness.tracking.lease import LEASE_FILE, LeaseOwner, _process_start_time, write_lease
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")
@@ -26,10 +26,10 @@ from harness.scheduling.ray_cluster import connect_to_ray
 from harness.scheduling.watchdog import POLL_INTERVAL_S, Watchdog, kill_process
 
 
-def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[str], Attempt]) -> None:
+def test_a_run_that_makes_no_more_updates_is_ended(runs: RunsFolder, hold: Callable[[str], Attempt]) -> None:
     """Check that a process is ended an hour after its last update, but neither before its first nor after its last."""
     folder, now = hold("run").folder, [0.0]
-    killed, said = list[Owner](), list[str]()
+    killed, said = list[LeaseOwner](), list[str]()
     hanging = Watchdog(runs, said.append, killed.append, lambda: now[0])
     trials = [SimpleNamespace(status=status, config={"key": "run"}) for status in ("TERMINATED", "RUNNING")]
 
@@ -39,7 +39,7 @@ def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[s
         (folder / "progress.json").write_text(json.dumps(asdict(seen)))
         for _ in range(round(hours * 3600 / POLL_INTERVAL_S)):
             now[0] += POLL_INTERVAL_S
-            os.utime(folder / LEASE, (now[0], now[0]))
+            os.utime(folder / LEASE_FILE, (now[0], now[0]))
             hanging.on_step_begin(0, trials)
         return len(killed)
 
@@ -48,7 +48,7 @@ def test_a_run_that_makes_no_more_updates_is_ended(runs: Runs, hold: Callable[[s
     now[0] += 36_000  # the sweep itself was stopped
     assert wait(0.9, done=12) == 0
     assert wait(0.2, done=12) == 1
-    assert killed == [Owner.this_process()]
+    assert killed == [LeaseOwner.this_process()]
     assert f"its process {os.getpid()} on" in said[0]
     assert wait(0.5, done=99) == 1
     assert wait(5.0, done=100) == 1, "scoring a network takes time"
@@ -58,19 +58,19 @@ def test_a_frozen_process_can_be_killed() -> None:
     """Check that a process that was stopped is killed, and that a later process with the same id is not."""
     with Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)
-        Owner("here", process.pid, "1", process_space()).kill()
-        Owner("here", process.pid, _began(process.pid), "another machine").kill()
+        LeaseOwner("here", process.pid, "1", pid_namespace_id()).kill()
+        LeaseOwner("here", process.pid, _process_start_time(process.pid), "another machine").kill()
         assert process.poll() is None
-        Owner("here", process.pid, _began(process.pid), process_space()).kill()
+        LeaseOwner("here", process.pid, _process_start_time(process.pid), pid_namespace_id()).kill()
         assert process.wait(60) == -signal.SIGKILL
 
 
 @pytest.mark.parametrize("scoring", [False, True], ids=["starting", "scoring"])
 def test_a_process_that_does_not_renew_its_lease_is_ended(
-    runs: Runs, hold: Callable[[str], Attempt], scoring: bool
+    runs: RunsFolder, hold: Callable[[str], Attempt], scoring: bool
 ) -> None:
     """Check that a process is ended if it freezes at a time at which no updates are expected."""
-    attempt, now, killed, said = hold("run"), [0.0], list[Owner](), list[str]()
+    attempt, now, killed, said = hold("run"), [0.0], list[LeaseOwner](), list[str]()
     attempt.release()
     write_lease(attempt.folder)  # nothing renews this lease
     if scoring:
@@ -78,24 +78,24 @@ def test_a_process_that_does_not_renew_its_lease_is_ended(
         (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen)))
     hanging = Watchdog(runs, said.append, killed.append, lambda: now[0])
 
-    def look(times: int) -> list[Owner]:
+    def look(times: int) -> list[LeaseOwner]:
         for _ in range(times):
             now[0] += 100 * POLL_INTERVAL_S  # only the number of looks counts
             hanging.on_step_begin(0, [SimpleNamespace(status="RUNNING", config={"key": "run"})])
         return killed
 
     assert look(15) == []
-    os.utime(attempt.folder / LEASE, (1, 1))
+    os.utime(attempt.folder / LEASE_FILE, (1, 1))
     assert look(15) == []
-    assert look(1) == [Owner.this_process()]
+    assert look(1) == [LeaseOwner.this_process()]
     assert "no sign of life for 15" in said[0]
 
 
 @pytest.mark.parametrize("running", [120, 512, 4000])
-def test_more_runs_do_not_cost_more_reads(runs: Runs, monkeypatch: pytest.MonkeyPatch, running: int) -> None:
+def test_more_runs_do_not_cost_more_reads(runs: RunsFolder, monkeypatch: pytest.MonkeyPatch, running: int) -> None:
     """Check that shared storage is asked about two runs a second on average, however large the cluster is."""
     now, read = [0.0], list[object]()
-    monkeypatch.setattr(watchdog, "read_owner", read.append)
+    monkeypatch.setattr(watchdog, "read_lease", read.append)
     hanging = Watchdog(runs, pytest.fail, pytest.fail, lambda: now[0])
     trials = [SimpleNamespace(status="RUNNING", config={"key": "run"})] * running
     for now[0] in range(4000):
@@ -109,5 +109,5 @@ def test_ray_ends_a_frozen_process_on_its_node() -> None:
     """Check that the node that a lease names ends a process that was stopped and is never continued."""
     with connect_to_ray(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)
-        kill_process(replace(Owner.this_process(), pid=process.pid, began=_began(process.pid)))
+        kill_process(replace(LeaseOwner.this_process(), pid=process.pid, began=_process_start_time(process.pid)))
         assert process.wait(60) == -signal.SIGKILL

@@ -11,7 +11,7 @@ import importlib
 import sys
 from pathlib import Path
 
-from harness.core.limited_process import ROOM, limit_data
+from harness.core.limited_process import BASE_LIMIT_BYTES, limit_memory
 
 
 def main(kind: str, seconds: int, root: Path) -> None:
@@ -29,7 +29,7 @@ def main(kind: str, seconds: int, root: Path) -> None:
     def attempt(data: bytes) -> None:
         is_refused(*files[int.from_bytes(data[:2]) % len(files)], data[2:])
 
-    limit_data(2 * ROOM)
+    limit_memory(2 * BASE_LIMIT_BYTES)
     # libFuzzer's own limit is off, because it counts the peak memory of the process that started this one
     limits = [f"-max_total_time={seconds}", "-timeout=60", "-rss_limit_mb=0"]
     atheris.Setup(["fuzz", str(corpus), *limits, f"-artifact_prefix={root}/"], attempt)

@@ -39,7 +39,7 @@ from harness.config.expand import expand, expanded
 from harness.config.sweep_file import read_sweep
 from harness.config.sweep_table import as_table
 from harness.core.errors import UserError
-from harness.core.limited_process import ROOM, run_limited
+from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
 from harness.data.preparation.catalogue import READERS, find_reader
 from harness.data.preparation.check_source import check_source
 from harness.data.preparation.convert import ImageConverter
@@ -322,7 +322,9 @@ def _read_damaged(read: Read, folder: Path, files: list[Path], examples: int, se
 @pytest.mark.slow
 def test_the_corpus_causes_no_traceback(tmp_path: Path) -> None:
     """Check a fixed set of damaged files of every kind, all in one child process, whose start takes seconds."""
-    refused, known = run_limited(read_corpus, list(KINDS), tmp_path, room=2 * ROOM, files="corpus", preload="torch")
+    refused, known = run_with_memory_limit(
+        read_corpus, list(KINDS), tmp_path, limit_bytes=2 * BASE_LIMIT_BYTES, files="corpus", preload="torch"
+    )
     assert [kind for kind in KINDS if not refused[kind]] == [], "the damage was never noticed"
     assert known == {new for changes in KNOWN_DAMAGE.values() for _, new in changes}
 
@@ -337,7 +339,9 @@ def test_damaged_files_cause_no_traceback(kind: str, tmp_path: Path) -> None:
     """
     search = not settings.default.derandomize
     preload = "torch" if kind == "encoders" else "numpy"
-    refused = run_limited(read_damaged, kind, tmp_path, search, room=2 * ROOM, files=kind, preload=preload)
+    refused = run_with_memory_limit(
+        read_damaged, kind, tmp_path, search, limit_bytes=2 * BASE_LIMIT_BYTES, files=kind, preload=preload
+    )
     assert refused > 0, "the damage was never noticed"
 
 

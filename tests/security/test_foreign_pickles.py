@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from harness.core import restricted_pickle
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import ARRAYS, PickleError, RefusedError, read_pickle
+from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
 from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
 from harness.interop.torch_files import read_state_dict
 
@@ -79,7 +79,7 @@ def test_no_pickle_runs_code(way: str, tmp_path: Path) -> None:
     path, ran = tmp_path / "evil.pkl", tmp_path / "ran"
     path.write_bytes(attacks(str(ran))[way])
     with pytest.raises(PickleError, match=r"asks for|uses|sets the state"):
-        read_pickle(path, ARRAYS)
+        read_pickle(path, NUMPY_SUBSTITUTES)
     with pytest.raises(DeepMindCheckpointError, match="refused, and none of its code was run"):
         read_deepmind_checkpoint(path)
     assert not ran.exists()
@@ -90,11 +90,11 @@ def test_arrays_of_objects_are_refused(tmp_path: Path) -> None:
     """Check that arrays of objects, in which numpy would unpickle code, are refused."""
     path = tmp_path / "objects.pkl"
     path.write_bytes(pickle.dumps(np.array([Calls(os.system, f"touch {tmp_path}/ran")], dtype=object)))
-    with pytest.raises(RefusedError, match=r"asks for \w+\.system"):
-        read_pickle(path, ARRAYS)
+    with pytest.raises(ForbiddenPickleError, match=r"asks for \w+\.system"):
+        read_pickle(path, NUMPY_SUBSTITUTES)
     path.write_bytes(pickle.dumps(np.array([None, 1], dtype=object), protocol=4))
     with pytest.raises(ValueError, match="an array has the wrong type"):
-        read_pickle(path, ARRAYS).numpy("f[248]")
+        read_pickle(path, NUMPY_SUBSTITUTES).numpy("f[248]")
     assert not (tmp_path / "ran").exists()
 
 
@@ -136,13 +136,13 @@ BOMBS = {
 @pytest.mark.parametrize("bomb", list(BOMBS))
 def test_small_pickles_take_little_memory(bomb: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that small pickles are refused if Python's own reader would allocate gigabytes or crash."""
-    monkeypatch.setattr(restricted_pickle, "STEPS", 100_000)
+    monkeypatch.setattr(restricted_pickle, "MAX_OPERATIONS", 100_000)
     path = tmp_path / "bomb.pkl"
     path.write_bytes(BOMBS[bomb])
     tracemalloc.start()
     try:
         with pytest.raises(PickleError):
-            read_pickle(path, ARRAYS)
+            read_pickle(path, NUMPY_SUBSTITUTES)
         assert tracemalloc.get_traced_memory()[1] < 50e6
     finally:
         tracemalloc.stop()
@@ -154,7 +154,7 @@ def test_a_large_memo_index_takes_no_memory(tmp_path: Path) -> None:
     path.write_bytes(START + b"Nr\xff\xff\xff\x7f" + STOP)
     tracemalloc.start()
     try:
-        assert read_pickle(path, ARRAYS) is None
+        assert read_pickle(path, NUMPY_SUBSTITUTES) is None
         assert tracemalloc.get_traced_memory()[1] < 1e6
     finally:
         tracemalloc.stop()
@@ -165,9 +165,9 @@ def test_the_shape_of_an_array_must_match_its_data(tmp_path: Path) -> None:
     path = tmp_path / "array.pkl"
     path.write_bytes(START + array(b"J\xff\xff\xff\x7f\x85") + STOP)
     with pytest.raises(ValueError, match="cannot reshape"):
-        read_pickle(path, ARRAYS).numpy("f4")
+        read_pickle(path, NUMPY_SUBSTITUTES).numpy("f4")
     path.write_bytes(START + array(b"K\x01\x85") + STOP)
-    one = read_pickle(path, ARRAYS)
+    one = read_pickle(path, NUMPY_SUBSTITUTES)
     assert one.numpy("f4") == [1.0]
     with pytest.raises(PickleError, match="repeats the same data too often"):
         [one.numpy("f4") for _ in range(path.stat().st_size)]
@@ -180,7 +180,7 @@ def test_random_bytes_are_data_or_refused(content: bytes, start: bytes) -> None:
         path = Path(folder) / "nonsense.pkl"
         path.write_bytes(start + content)
         try:
-            found = read_pickle(path, ARRAYS)
+            found = read_pickle(path, NUMPY_SUBSTITUTES)
         except PickleError:
             return
     assert not callable(found)
@@ -194,7 +194,7 @@ def test_plain_data_is_read_like_pickle_reads_it(tmp_path: Path) -> None:
     path = tmp_path / "plain.pkl"
     for protocol in range(6):
         path.write_bytes(pickle.dumps(data, protocol=protocol))
-        found = read_pickle(path, ARRAYS)
+        found = read_pickle(path, NUMPY_SUBSTITUTES)
         assert found == data
         assert found["again"] is found["a"]
 

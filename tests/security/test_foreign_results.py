@@ -10,11 +10,11 @@ import pytest
 
 from harness.core.errors import ConfigError
 from harness.tracking.record import RecordError
-from harness.tracking.results_file import FORM, ResultsFile, _digest
-from harness.tracking.runs_folder import Runs
+from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, _digest
+from harness.tracking.runs_folder import RunsFolder
 
 KEY = "a" * 16
-HEAD = {"form": FORM, "commit": "c", "uri": "sqlite:///x"}
+HEAD = {"form": FORMAT_VERSION, "commit": "c", "uri": "sqlite:///x"}
 
 
 def written(path: Path, run: Any) -> Path:
@@ -76,8 +76,8 @@ def test_every_part_of_a_file_is_validated(run: dict[str, Any], tmp_path: Path) 
 
 def test_an_invalid_record_is_reported_with_its_run(tmp_path: Path) -> None:
     """Check that an invalid record gives a clear error, even if the record nests too deeply for Python."""
-    runs = Runs(tmp_path)
-    path = runs.folder(KEY) / "record.json"
+    runs = RunsFolder(tmp_path)
+    path = runs.attempt_folder(KEY) / "record.json"
     path.parent.mkdir()
     for content in ("[" * 500_000, '{"key": ' + "9" * 100_000 + "}", "3", '{"key": 3}'):
         path.write_text(content)

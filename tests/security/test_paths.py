@@ -18,7 +18,7 @@ from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
 
 OUT = (
@@ -44,9 +44,9 @@ NAMES = st.one_of(st.sampled_from(OUT), st.text(max_size=20), st.text("./ab\\", 
 @given(NAMES)
 def test_a_key_names_a_folder_below_the_runs(key: str) -> None:
     """Check that the key of a run always leads to a folder directly below `runs/`."""
-    runs = Runs(Path("/home/me/runs"))
+    runs = RunsFolder(Path("/home/me/runs"))
     try:
-        folder = runs.folder(key)
+        folder = runs.attempt_folder(key)
     except RecordError as error:
         assert "\n" not in str(error).replace(key[:40], "")  # noqa: PT017  # both outcomes are valid
     else:
@@ -92,7 +92,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_commands_touch_nothing_outside_the_home(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that no command touches a folder outside HARNESS_HOME, even if the folder looks like that of a run."""
     beside = home / "beside"
-    Runs(home).write(Record(key="beside", **FACTS))
+    RunsFolder(home).write(Record(key="beside", **FACTS))
     (beside / "spec.json").write_text("{}")
     (beside / "profile.yaml").write_text("profile: x\n")
     (home.parent / "model.pth").write_bytes(b"x")
@@ -120,9 +120,9 @@ def test_files_are_writable_by_others_only_if_the_umask_allows_it(tmp_path: Path
     """Check that files are writable by others only if the user's umask allows it."""
     before = os.umask(0o022)
     try:
-        runs = Runs(tmp_path / "runs")
+        runs = RunsFolder(tmp_path / "runs")
         runs.write(Record(key="a", **FACTS))
-        MetricLog(runs.folder("a") / "spool.jsonl").append(1, {"loss": 1.0})
+        MetricLog(runs.attempt_folder("a") / "spool.jsonl").append(1, {"loss": 1.0})
         prepare_dataset("digits", tmp_path / "data", lambda _: None)
     finally:
         os.umask(before)

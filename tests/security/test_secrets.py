@@ -17,12 +17,12 @@ from hypothesis import strategies as st
 from harness.cli import main
 from harness.commands.sync import sync_all
 from harness.core.errors import ConfigError
-from harness.core.redaction import masked
+from harness.core.redaction import mask_secrets
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import StoreError
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackingError
 from tests.support import copy_declarations
 from tests.support.programs.postgres import free_port
 
@@ -59,8 +59,8 @@ SYNC = COMMANDS.index(("sync",))
 )
 def test_credentials_in_addresses_are_masked(text: str, shown: str) -> None:
     """Check that credentials are masked while the host stays readable."""
-    assert masked(text) == shown
-    assert masked(masked(text)) == shown
+    assert mask_secrets(text) == shown
+    assert mask_secrets(mask_secrets(text)) == shown
 
 
 _WORD = st.text(st.characters(codec="ascii", exclude_categories=["C", "Z"]), min_size=1).map(lambda word: f"Q9{word}Q9")
@@ -71,7 +71,7 @@ _WORD = st.text(st.characters(codec="ascii", exclude_categories=["C", "Z"]), min
 )
 def test_any_password_is_masked(scheme: str, user: str, password: str, after: str) -> None:
     """Check that passwords with any characters except blanks are masked, escaped or not."""
-    assert "Q9" not in masked(f"at {scheme}://{user}:{password}@host:1/db{after}")
+    assert "Q9" not in mask_secrets(f"at {scheme}://{user}:{password}@host:1/db{after}")
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     )  # planning every table takes seconds
     facts = {"commit": "c", "environment": {}, "started_unix_s": time.time()}
     record = Record(key=KEY, kind="pretrain", state="running", spec={}, **facts)
-    Runs(tmp_path / "home" / "runs").write(record.ended("done", time.time(), results={"pretrain.loss": 1.0}))
+    RunsFolder(tmp_path / "home" / "runs").write(record.with_end("done", time.time(), results={"pretrain.loss": 1.0}))
     return tmp_path
 
 
@@ -133,7 +133,7 @@ def test_successful_commands_print_no_password(
     """Check that no output or file contains the password after successful commands."""
     store = MemoryStore(f"https://user:{SECRET}@mlflow.example/base")
     monkeypatch.setenv("MLFLOW_TRACKING_URI", store.uri)
-    monkeypatch.setattr("harness.commands.results.store_at", lambda _uri: store)
+    monkeypatch.setattr("harness.commands.results.open_tracking_store", lambda _uri: store)
     for words in COMMANDS:
         assert main(list(words)) == 0, words
     said = capfd.readouterr()
@@ -154,7 +154,7 @@ def test_an_address_is_masked_before_a_message_is_truncated(monkeypatch: pytest.
         raise MlflowException(f"{'x' * 80} https://user:{SECRET}{'y' * 60}@host/ says no")
 
     monkeypatch.setattr("harness.tracking.mlflow_store.MlflowClient", fail)
-    with pytest.raises(StoreError) as caught:
+    with pytest.raises(TrackingError) as caught:
         store.find([KEY])
     assert PART not in str(caught.value)
 

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from harness.cli import main
 from harness.commands.output import print_line, print_warning
-from harness.core.redaction import one_line
-from harness.tracking.results_file import FORM
+from harness.core.redaction import escape_controls
+from harness.tracking.results_file import FORMAT_VERSION
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
 
@@ -30,13 +30,13 @@ CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
 )
 def test_control_characters_are_shown_and_not_obeyed(text: str, shown: str) -> None:
     """Check that control characters are escaped, while letters of any language stay."""
-    assert one_line(text) == shown
+    assert escape_controls(text) == shown
 
 
 @given(st.text())
 def test_any_text_is_one_line(text: str) -> None:
-    """Check that `one_line` leaves no line breaks or control characters in any text."""
-    shown = one_line(text)
+    """Check that `escape_controls` leaves no line breaks or control characters in any text."""
+    shown = escape_controls(text)
     assert len(shown.splitlines()) <= 1
     assert not re.search(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]", shown)
 
@@ -54,7 +54,7 @@ def test_every_way_to_the_terminal(capsys: pytest.CaptureFixture[str], tmp_path:
 def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Check that control characters in a results file reach neither the output of `harness report` nor its tables."""
     path = own_checkout / "results.json"
-    path.write_text(json.dumps({"form": FORM, "commit": f"{CLEARS}\nab", "uri": "", "runs": {}}))
+    path.write_text(json.dumps({"form": FORMAT_VERSION, "commit": f"{CLEARS}\nab", "uri": "", "runs": {}}))
     assert main(["report", "5b", "--from", str(path)]) == 0
     told = capfd.readouterr()
     written = (own_checkout / "tables/built/laptop-from-results/table5b.md").read_text()

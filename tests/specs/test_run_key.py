@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from harness.config.expand import expand
 from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
-from harness.core.from_dict import structure
+from harness.core.from_dict import from_dict
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Objective, Pretrain
 from harness.specs.run_key import canonical_json, plain, run_key
@@ -144,7 +144,7 @@ def test_every_field_affects_the_key(cell: str) -> None:
         others = {"split": "train", "target": "online", "precision": "tf32"}
         new: Any = others.get(str(last), f"{old}x") if isinstance(old, str) else not old
         inner[last] = new if isinstance(old, bool | str) else old + 1
-        key = run_key(structure(Pretrain, changed))
+        key = run_key(from_dict(Pretrain, changed))
         assert key not in seen, f"{[*parents, last]} does not change the key"
         seen.add(key)
 
@@ -160,7 +160,7 @@ def test_the_order_of_keys_has_no_effect(random: Any) -> None:
             return dict(items)
         return value
 
-    assert run_key(structure(Pretrain, shuffled(plain(BYOL)))) == run_key(BYOL)
+    assert run_key(from_dict(Pretrain, shuffled(plain(BYOL)))) == run_key(BYOL)
 
 
 def test_the_canonical_form_does_not_change_again() -> None:
@@ -192,7 +192,7 @@ def test_a_new_field_at_its_neutral_value_has_no_effect() -> None:
     assert plain(Newer(epochs=3)) == plain(Older(epochs=3)) == {"epochs": 3}
     assert plain(Newer(epochs=3, trick=True)) == {"epochs": 3, "trick": True}
     for value in (Newer(epochs=3), Newer(epochs=3, trick=True)):
-        assert structure(Newer, plain(value)) == value
+        assert from_dict(Newer, plain(value)) == value
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), float("-inf")])

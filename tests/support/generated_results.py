@@ -18,9 +18,9 @@ from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
-from harness.tracking.metric_log import Point
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
 State = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
 CURVES = ("loss", "align", "uniform", "representation_norm", "projection_norm", "online_top1")
@@ -55,8 +55,8 @@ class Generated:
         self, expansions: Iterable[Expansion], state: State = done, number: Callable[..., float] = rule
     ) -> None:
         self.read: list[str] = []  # the keys of the runs whose curves were requested
-        self._stored: dict[str, Stored] = {}
-        self._curves: dict[str, list[Point]] = {}
+        self._stored: dict[str, TrackedRun] = {}
+        self._curves: dict[str, list[MetricPoint]] = {}
         for expansion in expansions:
             metrics = {metric for numbers in _layout(expansion.table).paper.values() for metric in numbers}
             for m in expansion.members:
@@ -64,14 +64,14 @@ class Generated:
                 results = {metric: number(m.cell, metric, m.seed) for metric in metrics}
                 for key in (m.subject_key, m.evaluation_key):
                     if told != "pending":
-                        self._stored[key] = Stored(key, f"run-{key}", told, "", results)
+                        self._stored[key] = TrackedRun(key, f"run-{key}", told, "", results)
                 if isinstance(m.subject, Pretrain):
                     self._curves[m.subject_key] = list(_points(m.subject, m.cell, m.seed, told))
 
-    def find(self, keys: Iterable[str]) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         return {key: self._stored[key] for key in keys if key in self._stored}
 
-    def curve(self, key: str) -> list[Point]:
+    def curve(self, key: str) -> list[MetricPoint]:
         self.read.append(key)
         return self._curves[key]
 
@@ -94,11 +94,11 @@ def curve_rule(cell: str, name: str, seed: int, report: int) -> float:
     return 2 + math.sin(len(cell) + ord(name[0]) + report / 3) + 0.1 * seed
 
 
-def _points(spec: Pretrain, cell: str, seed: int, told: str) -> Iterable[Point]:
+def _points(spec: Pretrain, cell: str, seed: int, told: str) -> Iterable[MetricPoint]:
     reached = {"done": REPORTS, "diverged": REPORTS // 2, "running": REPORTS // 2}.get(told, 0)
     for report, step in enumerate(steps(spec)[:reached]):
         numbers = {f"pretrain.{name}": curve_rule(cell, name, seed, report) for name in CURVES}
-        yield Point(1_700_000_000_000 + step, step, numbers)
+        yield MetricPoint(1_700_000_000_000 + step, step, numbers)
 
 
 def _layout(table: str) -> TableLayout:

@@ -20,14 +20,14 @@ from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.run_key import plain
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.metric_log import Point
-from harness.tracking.record import Record, State
-from harness.tracking.store import Stored
+from harness.tracking.metric_log import MetricPoint
+from harness.tracking.record import Record, RunState
+from harness.tracking.store import TrackedRun
 
 ELSEWHERE = tuple(name for name in METRICS if name.startswith(("transfer.", "segmentation.", "detection.", "depth.")))
 SCORES = ("linear_imagenet.top1", "linear_imagenet.top5", "linear_raft.top1", *ELSEWHERE)
-FATES: tuple[State | None, ...] = (*["done"] * 30, "failed", "diverged", "running", None, None)
-STATES: tuple[State, ...] = ("failed", "diverged", "running")  # the states of seed 0 in the second to fourth cell
+FATES: tuple[RunState | None, ...] = (*["done"] * 30, "failed", "diverged", "running", None, None)
+STATES: tuple[RunState, ...] = ("failed", "diverged", "running")  # the states of seed 0 in the second to fourth cell
 
 
 @dataclass
@@ -35,27 +35,27 @@ class Held:
     """A store that keeps its results in memory."""
 
     uri: str = "https://someone:secret@mlflow.example.org/lab/"
-    stored: dict[str, Stored] = field(default_factory=dict)
+    stored: dict[str, TrackedRun] = field(default_factory=dict)
     records: dict[str, Record] = field(default_factory=dict)
 
-    def find(self, keys: Iterable[str]) -> dict[str, Stored]:
+    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         return {key: self.stored[key] for key in keys if key in self.stored}
 
     def record(self, key: str) -> Record | None:
         return self.records.get(key)
 
-    def curve(self, key: str) -> list[Point]:
+    def curve(self, key: str) -> list[MetricPoint]:
         """Return a falling loss curve for every pretraining that has started."""
         if key not in self.records or self.records[key].kind != "pretrain":
             return []
-        return [Point(0, 100 * step, {"pretrain.loss": 2 / step}) for step in range(1, 101)]
+        return [MetricPoint(0, 100 * step, {"pretrain.loss": 2 / step}) for step in range(1, 101)]
 
     def folder(self, key: str) -> Path | None:
         return None
 
     def hold(self, record: Record) -> None:
         self.records[record.key] = record
-        self.stored[record.key] = Stored(
+        self.stored[record.key] = TrackedRun(
             key=record.key,
             run_id=f"run-{record.key}",
             state=record.state,
@@ -122,7 +122,7 @@ def _hold(results: Held, member: Member, layout: TableLayout, place: int) -> Non
         results.hold(_record(member.evaluation_key, member.evaluation, "done", scores, {}))
 
 
-def _record(key: str, spec: Any, state: State, results: dict[str, float], flags: dict[str, bool]) -> Record:
+def _record(key: str, spec: Any, state: RunState, results: dict[str, float], flags: dict[str, bool]) -> Record:
     return Record(
         key=key,
         kind=spec.kind,

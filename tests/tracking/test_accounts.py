@@ -22,9 +22,9 @@ import yaml
 
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import StoreError
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackingError
+from harness.tracking.sync import sync_runs
 from tests.support import CHECKOUT
 from tests.support.programs.postgres import WITHOUT, Postgres, find_postgres, free_port
 
@@ -137,24 +137,24 @@ def _make(server: str, name: str, account: str = f"admin:{ADMIN}") -> int:
 
 @pytest.mark.timeout(600)
 def test_only_the_admin_creates_accounts_and_grants_write_access(
-    server: str, runs: Runs, record: Callable[..., Record], log_in: Callable[[str, str], None]
+    server: str, runs: RunsFolder, record: Callable[..., Record], log_in: Callable[[str, str], None]
 ) -> None:
     """Check that the admin can create accounts, and that others may write only after a permission is granted."""
     assert _make(server, "harness", account="") == 401
     assert _make(server, "harness") == _make(server, "other") == 200
     runs.write(record(KEY))
     log_in("harness", PASSWORD)
-    assert sync(runs, MlflowStore(server), [KEY]) == [KEY]
+    assert sync_runs(runs, MlflowStore(server), [KEY]) == [KEY]
     found = MlflowStore(server).find([KEY])[KEY]
     assert found.results == record(KEY).results
 
     log_in("other", PASSWORD)
     assert MlflowStore(server).find([KEY]) == {KEY: found}, "every account may read"
-    with pytest.raises(StoreError, match="refuses this account"):
-        sync(runs, MlflowStore(server), [KEY], rebuild=True)
+    with pytest.raises(TrackingError, match="refuses this account"):
+        sync_runs(runs, MlflowStore(server), [KEY], rebuild=True)
     own = {"username": "other", "resource_type": "experiment", "resource_id": found.experiment, "permission": "MANAGE"}
     assert _status(f"{server}/api/3.0/mlflow/users/permissions/grant", own, f"admin:{ADMIN}") == 200
-    assert sync(runs, MlflowStore(server), [KEY], rebuild=True) == [KEY]
+    assert sync_runs(runs, MlflowStore(server), [KEY], rebuild=True) == [KEY]
 
 
 @pytest.mark.timeout(600)
@@ -162,7 +162,7 @@ def test_only_the_admin_creates_accounts_and_grants_write_access(
 def test_wrong_credentials(server: str, name: str, password: str, log_in: Callable[[str, str], None]) -> None:
     """Check that the error for wrong credentials is one sentence that names the variables to set, but no password."""
     log_in(name, password)
-    with pytest.raises(StoreError, match="refuses this account: MLFLOW_TRACKING_USERNAME and") as refused:
+    with pytest.raises(TrackingError, match="refuses this account: MLFLOW_TRACKING_USERNAME and") as refused:
         MlflowStore(server).find([KEY])
     assert "sesame" not in str(refused.value)
     assert "\n" not in str(refused.value)

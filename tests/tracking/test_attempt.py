@@ -15,30 +15,32 @@ import pytest
 from harness.tracking import attempt as module
 from harness.tracking import lease
 from harness.tracking.attempt import (
-    LOSSES,
+    MAX_DEATHS_IN_A_ROW,
     Attempt,
     TakenOverError,
-    begin,
-    busy_among,
-    fail,
-    is_free,
-    reclaim,
-    seems_free,
+    attempt_is_over,
+    attempt_seems_over,
+    begin_attempt,
+    end_dead_attempt,
+    find_busy_attempts,
+    record_failure,
 )
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 KEY = "a" * 16
 Make = Callable[..., Record]
 
 
 @pytest.fixture
-def start(runs: Runs, record: Make) -> Callable[..., Attempt]:
+def start(runs: RunsFolder, record: Make) -> Callable[..., Attempt]:
     """Return a function that starts a new attempt to execute a run."""
 
     def made(commit: str = "c0ffee") -> Attempt:
-        found = begin(runs, KEY, lambda _: record(KEY, state="running", commit=commit, ended_unix_s=None, results={}))
+        found = begin_attempt(
+            runs, KEY, lambda _: record(KEY, state="running", commit=commit, ended_unix_s=None, results={})
+        )
         assert isinstance(found, Attempt)
         return found
 
@@ -50,7 +52,9 @@ def die(monkeypatch: pytest.MonkeyPatch) -> Callable[[Attempt], None]:
     """Return a function that makes the process of an attempt seem dead, although it continues."""
 
     def seem_dead(attempt: Attempt) -> None:
-        monkeypatch.setattr(module, "abandoned", lambda folder: folder == attempt.folder or lease.abandoned(folder))
+        monkeypatch.setattr(
+            module, "is_abandoned", lambda folder: folder == attempt.folder or lease.is_abandoned(folder)
+        )
 
     return seem_dead
 
@@ -59,13 +63,13 @@ def steps(folder: Path) -> list[int]:
     return [point.step for point in MetricLog(folder / "spool.jsonl").read()]
 
 
-def test_only_one_process_works_on_a_run(runs: Runs, record: Make, start: Callable[..., Attempt]) -> None:
+def test_only_one_process_works_on_a_run(runs: RunsFolder, record: Make, start: Callable[..., Attempt]) -> None:
     """Check that a second process can begin an attempt only after the first has released the run."""
     first = start()
-    assert begin(runs, KEY, lambda _: record(KEY)) is None
-    assert not is_free(first.folder)
-    assert not seems_free(first.folder)
-    first.check()
+    assert begin_attempt(runs, KEY, lambda _: record(KEY)) is None
+    assert not attempt_is_over(first.folder)
+    assert not attempt_seems_over(first.folder)
+    first.raise_if_taken_over()
     first.release()
     second = start()
     assert (first.folder.name, second.folder.name) == ("attempt-1", "attempt-2")
@@ -73,12 +77,14 @@ def test_only_one_process_works_on_a_run(runs: Runs, record: Make, start: Callab
     second.end(done)
     second.release()
     assert runs.read(KEY) == done
-    assert begin(runs, KEY, lambda _: record(KEY)) == done, "a finished run must not be repeated"
+    assert begin_attempt(runs, KEY, lambda _: record(KEY)) == done, "a finished run must not be repeated"
     assert not list(runs.path.rglob("lease.json"))
     assert not list(runs.path.rglob(".*"))
 
 
-def test_a_frozen_process_adds_no_metrics(start: Callable[..., Attempt], runs: Runs, die: Callable[..., None]) -> None:
+def test_a_frozen_process_adds_no_metrics(
+    start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
+) -> None:
     """Check that a run ignores metrics that a frozen process writes after another process has taken over the run."""
     woken = start()
     log = MetricLog(woken.folder / "spool.jsonl")
@@ -88,14 +94,14 @@ def test_a_frozen_process_adds_no_metrics(start: Callable[..., Attempt], runs: R
         successor = start()
         MetricLog(successor.folder / "spool.jsonl").append(2, {"loss": 2.0})
         file.write(b'{"time_unix_ms": 1, "step": 2, "metrics": {"loss": -1.0}}\n')
-    assert steps(runs.folder(KEY)) == [1, 2]
-    assert MetricLog(runs.folder(KEY) / "spool.jsonl").read()[1].metrics == {"loss": 2.0}
+    assert steps(runs.attempt_folder(KEY)) == [1, 2]
+    assert MetricLog(runs.attempt_folder(KEY) / "spool.jsonl").read()[1].metrics == {"loss": 2.0}
     successor.release()
     woken.release()
 
 
 def test_a_frozen_process_changes_no_result(
-    start: Callable[..., Attempt], runs: Runs, record: Make, die: Callable[..., None]
+    start: Callable[..., Attempt], runs: RunsFolder, record: Make, die: Callable[..., None]
 ) -> None:
     """Check that a process cannot end a run with results or an error after another process has taken over the run."""
     woken = start(commit="old")
@@ -106,7 +112,7 @@ def test_a_frozen_process_changes_no_result(
         with pytest.raises(TakenOverError, match="taken over"):
             woken.end(record(KEY, commit="old", state=state))
         with pytest.raises(TakenOverError):
-            woken.check()
+            woken.raise_if_taken_over()
         if state == "done":
             assert getattr(runs.read(KEY), "commit", None) == "new"
             successor.end(done)
@@ -116,7 +122,7 @@ def test_a_frozen_process_changes_no_result(
 
 
 def test_a_frozen_process_adds_no_checkpoint(
-    start: Callable[..., Attempt], runs: Runs, die: Callable[..., None]
+    start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
 ) -> None:
     """Check that a run ignores checkpoints that a process saves after another process has taken over the run."""
     woken = start()
@@ -135,7 +141,9 @@ def test_a_frozen_process_adds_no_checkpoint(
         attempt.release()
 
 
-def test_only_one_process_takes_over_a_run(start: Callable[..., Attempt], runs: Runs, die: Callable[..., None]) -> None:
+def test_only_one_process_takes_over_a_run(
+    start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
+) -> None:
     """Check that only one of several processes gets the run if all try to take it over at the same time."""
     dead = start()
     die(dead)
@@ -144,7 +152,7 @@ def test_only_one_process_takes_over_a_run(start: Callable[..., Attempt], runs: 
 
     def take() -> None:
         together.wait()
-        found = begin(runs, KEY, lambda known: known or pytest.fail("it has begun"))
+        found = begin_attempt(runs, KEY, lambda known: known or pytest.fail("it has begun"))
         if isinstance(found, Attempt):
             won.append(found)
 
@@ -154,33 +162,33 @@ def test_only_one_process_takes_over_a_run(start: Callable[..., Attempt], runs: 
     for thread in threads:
         thread.join()
     (winner,) = won
-    winner.check()
+    winner.raise_if_taken_over()
     winner.release()
     dead.release()
-    assert sorted(path.name for path in runs.base(KEY).iterdir()) == ["attempt-1", "attempt-2"]
+    assert sorted(path.name for path in runs.run_folder(KEY).iterdir()) == ["attempt-1", "attempt-2"]
 
 
 def test_a_sweep_can_end_the_attempt_of_a_dead_process(
-    start: Callable[..., Attempt], runs: Runs, monkeypatch: pytest.MonkeyPatch
+    start: Callable[..., Attempt], runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a new process can begin a run as soon as a sweep has ended the attempt of a dead process."""
     silent = start()
-    monkeypatch.setattr(module, "abandoned", lambda _: False)
-    assert not reclaim(silent.folder)
-    assert begin(runs, KEY, lambda known: known or pytest.fail("it has begun")) is None
-    monkeypatch.setattr(module, "abandoned", lambda _: True)
-    assert reclaim(silent.folder)
-    monkeypatch.setattr(module, "abandoned", lambda _: False)
+    monkeypatch.setattr(module, "is_abandoned", lambda _: False)
+    assert not end_dead_attempt(silent.folder)
+    assert begin_attempt(runs, KEY, lambda known: known or pytest.fail("it has begun")) is None
+    monkeypatch.setattr(module, "is_abandoned", lambda _: True)
+    assert end_dead_attempt(silent.folder)
+    monkeypatch.setattr(module, "is_abandoned", lambda _: False)
     start().release()
     silent.release()
 
 
 def test_a_run_fails_if_every_process_dies(
-    start: Callable[..., Attempt], runs: Runs, record: Make, die: Callable[..., None]
+    start: Callable[..., Attempt], runs: RunsFolder, record: Make, die: Callable[..., None]
 ) -> None:
     """Check that a run fails if too many processes in a row die, and that it can be started again afterwards."""
     attempts = []
-    for number in range(LOSSES + 3):
+    for number in range(MAX_DEATHS_IN_A_ROW + 3):
         attempts.append(start())
         die(attempts[-1])
         if number == 2:  # a new checkpoint resets the count of dead processes
@@ -189,17 +197,17 @@ def test_a_run_fails_if_every_process_dies(
             (saved / "checkpoint-000000010.pt").touch()
             later = (attempts[-1].folder / "started.json").stat().st_mtime_ns + 1
             os.utime(saved / "checkpoint-000000010.pt", ns=(later, later))
-    parked = begin(runs, KEY, lambda known: known or pytest.fail("it has begun"))
+    parked = begin_attempt(runs, KEY, lambda known: known or pytest.fail("it has begun"))
     assert isinstance(parked, Record)
     assert parked.state == "failed"
-    assert f"{LOSSES} processes in a row died" in str(parked.error)
+    assert f"{MAX_DEATHS_IN_A_ROW} processes in a row died" in str(parked.error)
     assert f"process {os.getpid()} on" in str(parked.error)
     start().release()
     for attempt in attempts:
         attempt.release()
 
 
-def test_a_retired_run_starts_from_scratch(start: Callable[..., Attempt], runs: Runs, record: Make) -> None:
+def test_a_retired_run_starts_from_scratch(start: Callable[..., Attempt], runs: RunsFolder, record: Make) -> None:
     """Check that a run discarded by `harness retire` starts again without its old metrics, whose file is kept."""
     first = start()
     MetricLog(first.folder / "spool.jsonl").append(1, {"loss": 1.0})
@@ -212,11 +220,11 @@ def test_a_retired_run_starts_from_scratch(start: Callable[..., Attempt], runs: 
     second.release()
 
 
-def test_a_run_of_an_earlier_version_continues(start: Callable[..., Attempt], runs: Runs, record: Make) -> None:
+def test_a_run_of_an_earlier_version_continues(start: Callable[..., Attempt], runs: RunsFolder, record: Make) -> None:
     """Check that a run continues from the files that an earlier version has written directly to the run's folder."""
     runs.write(record(KEY, state="running", ended_unix_s=None))
-    MetricLog(runs.folder(KEY) / "spool.jsonl").append(1, {"loss": 1.0})
-    assert runs.folder(KEY) == runs.base(KEY)
+    MetricLog(runs.attempt_folder(KEY) / "spool.jsonl").append(1, {"loss": 1.0})
+    assert runs.attempt_folder(KEY) == runs.run_folder(KEY)
     attempt = start()
     assert steps(attempt.folder) == [1]
     assert runs.keys() == [KEY]
@@ -242,23 +250,23 @@ def test_storage_without_links_across_folders(start: Callable[..., Attempt], mon
     second.release()
 
 
-def test_fail_records_a_reason_only_for_interrupted_runs(runs: Runs, start: Callable[..., Attempt]) -> None:
-    """Check that `fail` records a reason if no process works on a run, and never changes a run that has ended."""
-    fail(runs, "b" * 16, "nothing")
+def test_fail_records_a_reason_only_for_interrupted_runs(runs: RunsFolder, start: Callable[..., Attempt]) -> None:
+    """Check that `record_failure` records a reason if no process works on a run, and never changes a run that has ended."""
+    record_failure(runs, "b" * 16, "nothing")
     assert runs.read("b" * 16) is None
     attempt = start()
-    fail(runs, KEY, "it is busy")
-    attempt.check()
+    record_failure(runs, KEY, "it is busy")
+    attempt.raise_if_taken_over()
     attempt.release()
-    fail(runs, KEY, "rank 1 is gone")
-    fail(runs, KEY, "something else")
+    record_failure(runs, KEY, "rank 1 is gone")
+    record_failure(runs, KEY, "something else")
     found = runs.read(KEY)
     assert found is not None
     assert (found.state, found.error) == ("failed", "rank 1 is gone")
 
 
 def test_a_lost_answer_of_the_server_is_no_failure(
-    runs: Runs, start: Callable[..., Attempt], record: Make, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, start: Callable[..., Attempt], record: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that an operation on NFS counts as successful if it was executed, even if the server reports an error."""
     rename, link = Path.rename, os.link
@@ -281,18 +289,18 @@ def test_a_lost_answer_of_the_server_is_no_failure(
 
 
 def test_a_living_process_is_found_by_its_heartbeat(
-    start: Callable[..., Attempt], runs: Runs, monkeypatch: pytest.MonkeyPatch
+    start: Callable[..., Attempt], runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run counts as busy as soon as its process renews its lease file, and as free once it is released."""
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     attempt = start()
-    assert busy_among([attempt.folder]) == {attempt.folder}
+    assert find_busy_attempts([attempt.folder]) == {attempt.folder}
     attempt.release()
-    assert busy_among([attempt.folder]) == set()
+    assert find_busy_attempts([attempt.folder]) == set()
     assert json.loads((attempt.folder / "started.json").read_text())["state"] == "running"
 
 
-def test_dead_processes_are_counted(start: Callable[..., Attempt], runs: Runs, die: Callable[..., None]) -> None:
+def test_dead_processes_are_counted(start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]) -> None:
     """Check that the record of an attempt counts the processes that have died since the run was last released."""
     first = start()
     die(first)

@@ -25,10 +25,10 @@ import pytest
 
 from harness.core.atomic_write import write_json
 from harness.tracking import attempt as module
-from harness.tracking.attempt import Attempt, TakenOverError, begin
+from harness.tracking.attempt import Attempt, TakenOverError, begin_attempt
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 
 KEY = "a" * 16
 STEPS = 1
@@ -113,19 +113,19 @@ def storage(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         monkeypatch.setattr(os, name, observed(getattr(os, name)))
     monkeypatch.setattr(io, "open", observed(io.open))
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    monkeypatch.setattr(module, "abandoned", lambda _: True)
+    monkeypatch.setattr(module, "is_abandoned", lambda _: True)
     monkeypatch.setattr(module, "Heartbeat", lambda _: None)
-    monkeypatch.setattr(module, "_losses", lambda *_: 0)
-    monkeypatch.setattr(module, "CONTINUED", ("checkpoints", "spool.jsonl"))
+    monkeypatch.setattr(module, "_count_deaths", lambda *_: 0)
+    monkeypatch.setattr(module, "INHERITED_FILES", ("checkpoints", "spool.jsonl"))
     monkeypatch.setattr("harness.tracking.metric_log.time.time_ns", lambda: 0)
     memory = Path("/dev/shm")
     with tempfile.TemporaryDirectory(dir=memory if memory.is_dir() else None) as folder:
         yield Path(folder) / "runs"
 
 
-def work(commit: str, runs: Runs) -> None:
+def work(commit: str, runs: RunsFolder) -> None:
     """Execute the run like a training: resume it, report and save each step, and write the results."""
-    attempt = begin(runs, KEY, lambda _: Record(state="running", commit=commit, **FACTS))
+    attempt = begin_attempt(runs, KEY, lambda _: Record(state="running", commit=commit, **FACTS))
     if not isinstance(attempt, Attempt):
         return
     try:
@@ -144,18 +144,20 @@ def train(folder: Path) -> None:
         write_json(saved / str(step), step)
 
 
-def look(runs: Runs) -> None:
+def look(runs: RunsFolder) -> None:
     """Read a run as a report does, and check that a finished run has all steps."""
     record = runs.read(KEY)
     if record is not None and record.state == "done":
         assert steps(runs) == list(range(1, STEPS + 1))
 
 
-def steps(runs: Runs) -> list[int]:
-    return [point.step for point in MetricLog(runs.folder(KEY) / "spool.jsonl").read()]
+def steps(runs: RunsFolder) -> list[int]:
+    return [point.step for point in MetricLog(runs.attempt_folder(KEY) / "spool.jsonl").read()]
 
 
-def reached(runs: Runs, works: Sequence[Callable[[Runs], None]], schedule: Sequence[int]) -> tuple[int, list[int]]:
+def reached(
+    runs: RunsFolder, works: Sequence[Callable[[RunsFolder], None]], schedule: Sequence[int]
+) -> tuple[int, list[int]]:
     """Let processes perform operations in the order of `schedule`, and then kill them all.
 
     Return a hash of the state before the processes were killed, and the indices of the processes that had not finished.
@@ -188,9 +190,9 @@ SOAK = [pytest.mark.soak, pytest.mark.timeout(1800)]
         pytest.param((ONE, TWO, look), 1, marks=SOAK, id="two owners and look"),
     ],
 )
-def test_every_interleaving(storage: Path, works: Sequence[Callable[[Runs], None]], most_switches: float) -> None:
+def test_every_interleaving(storage: Path, works: Sequence[Callable[[RunsFolder], None]], most_switches: float) -> None:
     """Check after each operation that a finished run stays unchanged, and that a new process can finish the run."""
-    runs, known = Runs(storage), set[tuple[object, ...]]()
+    runs, known = RunsFolder(storage), set[tuple[object, ...]]()
     waiting: list[tuple[tuple[int, ...], float, Record | None]] = [((), most_switches, None)]
     while waiting:
         schedule, switches, final = waiting.pop()

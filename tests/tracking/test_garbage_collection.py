@@ -12,49 +12,53 @@ import pytest
 
 from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
-from harness.core.processes import process_space
+from harness.core.processes import pid_namespace_id
 from harness.specs.imported import Imported
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt
-from harness.tracking.garbage_collection import delete_features, rubbish, unnamed
+from harness.tracking.garbage_collection import delete_features, find_garbage, find_unreferenced_runs
 from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.record import Record
-from harness.tracking.retire import retire
-from harness.tracking.runs_folder import FEATURES, NETWORK, Runs
+from harness.tracking.retire import retire_run
+from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 
 Tiny = tuple[Pretrain, Linear]
 
 
 def test_unreadable_runs_of_other_users_are_left_alone(
-    runs: Runs, tmp_path: Path, write: Callable[..., Record], two_cells: Expansion, forbid: Callable[[Path], None]
+    runs: RunsFolder, tmp_path: Path, write: Callable[..., Record], two_cells: Expansion, forbid: Callable[[Path], None]
 ) -> None:
     """Check that files that only another user may read are not offered for deletion, and cause no error."""
     theirs, mine = (write(member.subject, "done").key for member in two_cells.members[:2])
     sweep = tmp_path / "ray" / "sweep-theirs"
-    for folder in (sweep, *(runs.folder(key) / "checkpoints" for key in (theirs, mine))):
+    for folder in (sweep, *(runs.attempt_folder(key) / "checkpoints" for key in (theirs, mine))):
         folder.mkdir(parents=True)
-    forbid(runs.folder(theirs))
+    forbid(runs.attempt_folder(theirs))
     forbid(sweep)
-    assert [one.path for one in rubbish(runs, tmp_path / "ray", {theirs, mine})] == [runs.folder(mine) / "checkpoints"]
-    assert list(unnamed(runs, tmp_path / "ray", ())) == [], "a sweep that cannot be read may still be running"
+    assert [one.path for one in find_garbage(runs, tmp_path / "ray", {theirs, mine})] == [
+        runs.attempt_folder(mine) / "checkpoints"
+    ]
+    assert list(find_unreferenced_runs(runs, tmp_path / "ray", ())) == [], (
+        "a sweep that cannot be read may still be running"
+    )
 
 
 def test_networks_of_candidates_are_deleted_after_the_choice(
-    runs: Runs, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that fine-tuned networks are deleted once the best one has been selected, while their records stay."""
     member = expand("8", "laptop", seeds=1, cell="byol").members[0]
     for spec in member.specs.values():
         write(spec, "done")
-    networks = [runs.folder(run_key(candidate)) / NETWORK for candidate in member.candidates]
+    networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in member.candidates]
     for path in networks:
         path.write_bytes(b"0" * 1000)
-    awaited = list(rubbish(runs, tmp_path / "ray", member.keys, set(member.keys)))
+    awaited = list(find_garbage(runs, tmp_path / "ray", member.keys, set(member.keys)))
     assert awaited == []
-    made = list(rubbish(runs, tmp_path / "ray", member.keys))
+    made = list(find_garbage(runs, tmp_path / "ray", member.keys))
     assert [(one.path, one.bytes, one.why) for one in made] == [
         (path, 1000, "the choice is made") for path in sorted(networks)
     ]
@@ -65,31 +69,31 @@ def test_networks_of_candidates_are_deleted_after_the_choice(
 
 
 def test_features_are_deleted_after_the_last_evaluation(
-    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that cached features are deleted once no evaluation needs them, while the encoder stays."""
     imported = Imported(kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0" * 64)
     keys = [write(tiny[0], "done").key, write(imported, "done").key]
-    folders = [runs.folder(key) / FEATURES for key in keys]
+    folders = [runs.attempt_folder(key) / FEATURES_FOLDER for key in keys]
     for folder in folders:
         folder.mkdir()
         (folder / "digits-train-0123456789abcdef.safetensors").write_bytes(b"0" * 1000)
         (folder.parent / "encoder.safetensors").write_bytes(b"0")
-    assert list(rubbish(runs, tmp_path / "ray", {keys[0]}, set(keys))) == []
-    found = list(rubbish(runs, tmp_path / "ray", {keys[0]}))
+    assert list(find_garbage(runs, tmp_path / "ray", {keys[0]}, set(keys))) == []
+    found = list(find_garbage(runs, tmp_path / "ray", {keys[0]}))
     assert [(one.path, one.bytes, one.why) for one in found] == [
         (folder, 1000, "no evaluation needs them any more") for folder in sorted(folders)
     ]
     for one in found:
         one.remove()
     assert all((folder.parent / "encoder.safetensors").exists() for folder in folders)
-    assert list(rubbish(runs, tmp_path / "ray", {keys[0]})) == []
+    assert list(find_garbage(runs, tmp_path / "ray", {keys[0]})) == []
 
 
-def test_a_sweep_deletes_features_only_if_no_other_sweep_is_running(runs: Runs, tmp_path: Path) -> None:
+def test_a_sweep_deletes_features_only_if_no_other_sweep_is_running(runs: RunsFolder, tmp_path: Path) -> None:
     """Check that a sweep deletes cached features, but neither while another sweep is running, nor if storage fails."""
     own, other = tmp_path / "ray" / "sweep-1", tmp_path / "ray" / "sweep-2"
-    features = runs.folder("encoder") / FEATURES
+    features = runs.attempt_folder("encoder") / FEATURES_FOLDER
     for folder in (own, other, features):
         folder.mkdir(parents=True)
     write_lease(own)
@@ -104,93 +108,96 @@ def test_a_sweep_deletes_features_only_if_no_other_sweep_is_running(runs: Runs, 
 
 
 def test_a_run_that_no_table_needs_is_listed_with_its_features(
-    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that a run that no table needs is offered for deletion once, and that its size includes cached features."""
-    folder = runs.folder(write(tiny[0], "done").key)
-    (folder / FEATURES).mkdir()
-    (folder / FEATURES / "file").write_bytes(b"0" * 1000)
-    assert list(rubbish(runs, tmp_path / "ray", set())) == [], "another checkout may need this run"
-    (found,) = unnamed(runs, tmp_path / "ray", set())
+    folder = runs.attempt_folder(write(tiny[0], "done").key)
+    (folder / FEATURES_FOLDER).mkdir()
+    (folder / FEATURES_FOLDER / "file").write_bytes(b"0" * 1000)
+    assert list(find_garbage(runs, tmp_path / "ray", set())) == [], "another checkout may need this run"
+    (found,) = find_unreferenced_runs(runs, tmp_path / "ray", set())
     assert found.path == folder
     assert found.bytes > 1000
 
 
-def test_which_files_are_deleted(runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path) -> None:
+def test_which_files_are_deleted(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path) -> None:
     """Check that only retired attempts, old checkpoints, partial files and Ray's temporary files are deleted."""
     needed = write(tiny[0], "done")
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
         pass
-    half = f".encoder.{process_space()}.{ended.pid}"
+    half = f".encoder.{pid_namespace_id()}.{ended.pid}"
     going = {
-        runs.folder(needed.key) / half: "half-written by a process that was killed",
-        runs.folder(needed.key) / "retired-1": "retired",
-        runs.folder(needed.key) / "checkpoints": "the run is done",
+        runs.attempt_folder(needed.key) / half: "half-written by a process that was killed",
+        runs.attempt_folder(needed.key) / "retired-1": "retired",
+        runs.attempt_folder(needed.key) / "checkpoints": "the run is done",
         tmp_path / "ray" / "sweep-1": "left by a sweep that was killed",
     }
     for folder in going:
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "bulk").write_bytes(b"0" * 1000)
-    found = {one.path: one for one in rubbish(runs, tmp_path / "ray", {needed.key})}
+    found = {one.path: one for one in find_garbage(runs, tmp_path / "ray", {needed.key})}
     assert {path: one.why for path, one in found.items()} == going
     assert found[tmp_path / "ray" / "sweep-1"].bytes == 1000
     for one in found.values():
         one.remove()
     assert not any(folder.exists() for folder in going)
     assert runs.read(needed.key) == needed
-    assert list(rubbish(runs, tmp_path / "ray", {needed.key})) == []
+    assert list(find_garbage(runs, tmp_path / "ray", {needed.key})) == []
 
 
 def test_runs_that_no_table_needs_are_listed_separately(
-    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that `harness gc` lists runs separately if only another checkout may need them."""
     named, other = write(tiny[0], "done"), write(tiny[1], "done")
-    (runs.folder(other.key) / "checkpoints").mkdir()
-    assert list(rubbish(runs, tmp_path / "ray", {named.key})) == []
-    (found,) = unnamed(runs, tmp_path / "ray", {named.key})
-    assert found.path == runs.folder(other.key)
+    (runs.attempt_folder(other.key) / "checkpoints").mkdir()
+    assert list(find_garbage(runs, tmp_path / "ray", {named.key})) == []
+    (found,) = find_unreferenced_runs(runs, tmp_path / "ray", {named.key})
+    assert found.path == runs.attempt_folder(other.key)
     assert found.why == f"linear, done, of commit {other.commit[:7]}; no table of this checkout names it"
     runs.write(replace(other, state="retired"))
-    assert list(unnamed(runs, tmp_path / "ray", {named.key})) == []
-    assert [one.path for one in rubbish(runs, tmp_path / "ray", {named.key})] == [found.path], (
+    assert list(find_unreferenced_runs(runs, tmp_path / "ray", {named.key})) == []
+    assert [one.path for one in find_garbage(runs, tmp_path / "ray", {named.key})] == [found.path], (
         "a retired run must be deletable"
     )
 
 
 def test_runs_retired_after_they_finished_are_kept(
-    runs: Runs, tiny: Tiny, tmp_path: Path, hold: Callable[[str], Attempt]
+    runs: RunsFolder, tiny: Tiny, tmp_path: Path, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that without `--runs`, `harness gc` keeps finished runs that were retired: they may have taken days."""
     attempt = hold(run_key(tiny[0]))
     finished = replace(attempt.record, state="done", results={"pretrain.loss": 1.0})
     attempt.end(finished)
     attempt.release()
-    retire(runs, finished.key, "the code has changed since")
-    ray, folder = tmp_path / "ray", runs.base(finished.key)
-    assert list(rubbish(runs, ray, set())) == []
-    assert [one.path for one in unnamed(runs, ray, set())] == [folder]
+    retire_run(runs, finished.key, "the code has changed since")
+    ray, folder = tmp_path / "ray", runs.run_folder(finished.key)
+    assert list(find_garbage(runs, ray, set())) == []
+    assert [one.path for one in find_unreferenced_runs(runs, ray, set())] == [folder]
     again = hold(finished.key)
     again.end(finished)
     again.release()
     for named, whole in (({finished.key}, folder / "attempt-1"), (set[str](), folder)):
-        assert list(rubbish(runs, ray, named)) == []
-        assert [one.path for one in unnamed(runs, ray, named)] == [whole]
+        assert list(find_garbage(runs, ray, named)) == []
+        assert [one.path for one in find_unreferenced_runs(runs, ray, named)] == [whole]
 
 
 def test_a_run_with_a_damaged_record_is_kept(
-    runs: Runs, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that a run with a damaged record is never deleted automatically."""
-    folder = runs.folder(write(tiny[0], "done").key)
+    folder = runs.attempt_folder(write(tiny[0], "done").key)
     (folder / "record.json").write_bytes(b"\x7b\xff")
     (folder / "checkpoints").mkdir()
     for named in ({folder.name}, set[str]()):
-        assert [*rubbish(runs, tmp_path / "ray", named), *unnamed(runs, tmp_path / "ray", named)] == []
+        assert [
+            *find_garbage(runs, tmp_path / "ray", named),
+            *find_unreferenced_runs(runs, tmp_path / "ray", named),
+        ] == []
 
 
 def test_files_that_are_in_use_are_kept(
-    runs: Runs,
+    runs: RunsFolder,
     tiny: Tiny,
     write: Callable[..., Record],
     tmp_path: Path,
@@ -199,17 +206,22 @@ def test_files_that_are_in_use_are_kept(
 ) -> None:
     """Check that running runs, and files that a running sweep uses or may still need, are kept."""
     record, idle = write(tiny[0], "running"), write(tiny[1], "done")
-    (runs.folder(idle.key) / FEATURES).mkdir()
+    (runs.attempt_folder(idle.key) / FEATURES_FOLDER).mkdir()
     (scratch := tmp_path / "ray" / "sweep-1").mkdir(parents=True)
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     write_lease(scratch)
     working = [hold(record.key).release, Heartbeat(scratch).stop]
     for named in (set[str](), {record.key, idle.key}):
-        assert [*rubbish(runs, tmp_path / "ray", named), *unnamed(runs, tmp_path / "ray", named)] == []
+        assert [
+            *find_garbage(runs, tmp_path / "ray", named),
+            *find_unreferenced_runs(runs, tmp_path / "ray", named),
+        ] == []
     for stop in working:
         stop()
-    assert {one.path for one in rubbish(runs, tmp_path / "ray", {idle.key})} == {
-        runs.folder(idle.key) / FEATURES,
+    assert {one.path for one in find_garbage(runs, tmp_path / "ray", {idle.key})} == {
+        runs.attempt_folder(idle.key) / FEATURES_FOLDER,
         scratch,
     }
-    assert [one.path for one in unnamed(runs, tmp_path / "ray", {idle.key})] == [runs.base(record.key)]
+    assert [one.path for one in find_unreferenced_runs(runs, tmp_path / "ray", {idle.key})] == [
+        runs.run_folder(record.key)
+    ]

@@ -16,14 +16,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.processes import process_space
+from harness.core.processes import pid_namespace_id
 from harness.tracking import lease
 from harness.tracking.lease import (
     Heartbeat,
-    Owner,
-    abandoned,
-    abandoned_among,
-    read_owner,
+    LeaseOwner,
+    find_abandoned,
+    is_abandoned,
+    read_lease,
     seems_abandoned,
     write_lease,
 )
@@ -63,15 +63,15 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 def elsewhere(folder: Path) -> None:
     """Write a lease that seems to belong to a process on another machine."""
-    there = replace(Owner.this_process(), space="another machine")
-    (folder / lease.LEASE).write_text(json.dumps(asdict(there)))
+    there = replace(LeaseOwner.this_process(), space="another machine")
+    (folder / lease.LEASE_FILE).write_text(json.dumps(asdict(there)))
 
 
 def test_a_process_deletes_its_lease_when_it_stops(tmp_path: Path, owner: subprocess.Popen[str]) -> None:
     """Check that a folder counts as abandoned only after its process has stopped and deleted the lease."""
-    assert not abandoned(tmp_path)
+    assert not is_abandoned(tmp_path)
     owner.communicate("\n", timeout=20)
-    assert abandoned(tmp_path)
+    assert is_abandoned(tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -79,7 +79,7 @@ def test_a_killed_process_is_noticed_at_once(tmp_path: Path, owner: subprocess.P
     """Check that a process on this machine counts as dead immediately after it was killed."""
     os.kill(owner.pid, signal.SIGKILL)
     owner.wait(timeout=10)
-    assert abandoned(tmp_path)
+    assert is_abandoned(tmp_path)
     assert seems_abandoned(tmp_path)
 
 
@@ -90,38 +90,38 @@ def test_the_clock_of_another_machine_does_not_matter(tmp_path: Path, clock: lis
     beat = time.time() + years * 365 * 86_400
     for _ in range(3):
         beat += 5
-        os.utime(tmp_path / lease.LEASE, (beat, beat))
-        assert not abandoned(tmp_path)
-        clock[0] += lease.TIMEOUT_SECONDS - 1
-        assert not abandoned(tmp_path)
+        os.utime(tmp_path / lease.LEASE_FILE, (beat, beat))
+        assert not is_abandoned(tmp_path)
+        clock[0] += lease.LEASE_TIMEOUT_SECONDS - 1
+        assert not is_abandoned(tmp_path)
     clock[0] += 1
-    assert abandoned(tmp_path)
+    assert is_abandoned(tmp_path)
 
 
 def test_a_guess_without_waiting(tmp_path: Path, clock: list[float]) -> None:
-    """Check that `seems_abandoned` trusts the age of a lease, but `abandoned` first watches the lease for some time."""
+    """Check that `seems_abandoned` trusts the age of a lease, but `is_abandoned` first watches the lease for some time."""
     elsewhere(tmp_path)
-    before = (tmp_path / lease.LEASE).stat()
+    before = (tmp_path / lease.LEASE_FILE).stat()
     assert not seems_abandoned(tmp_path)
-    long_ago = time.time() - lease.TIMEOUT_SECONDS - lease.CLOCKS_APART_SECONDS - 1
-    os.utime(tmp_path / lease.LEASE, (long_ago, long_ago))
+    long_ago = time.time() - lease.LEASE_TIMEOUT_SECONDS - lease.MAX_CLOCK_SKEW_SECONDS - 1
+    os.utime(tmp_path / lease.LEASE_FILE, (long_ago, long_ago))
     assert seems_abandoned(tmp_path)
-    assert not abandoned(tmp_path), "the lease must be watched for the timeout first"
-    assert (tmp_path / lease.LEASE).stat().st_ino == before.st_ino
+    assert not is_abandoned(tmp_path), "the lease must be watched for the timeout first"
+    assert (tmp_path / lease.LEASE_FILE).stat().st_ino == before.st_ino
 
 
 def test_waiting_until_each_folder_is_known(
     tmp_path: Path, owner: subprocess.Popen[str], clock: list[float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that `abandoned_among` waits only until a living process renews its lease, or a dead process times out."""
+    """Check that `find_abandoned` waits only until a living process renews its lease, or a dead process times out."""
     dead = tmp_path / "dead"
     dead.mkdir()
     elsewhere(dead)
     monkeypatch.setattr(lease.time, "sleep", lambda seconds: clock.__setitem__(0, clock[0] + seconds))
-    monkeypatch.setattr(lease, "TIMEOUT_SECONDS", 1e6)
-    assert abandoned_among([tmp_path]) == set()
-    monkeypatch.setattr(lease, "TIMEOUT_SECONDS", 30.0)
-    assert abandoned_among([dead]) == {dead}
+    monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 1e6)
+    assert find_abandoned([tmp_path]) == set()
+    monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 30.0)
+    assert find_abandoned([dead]) == {dead}
 
 
 def test_heartbeats_continue_after_a_storage_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,7 +133,7 @@ def test_heartbeats_continue_after_a_storage_error(tmp_path: Path, monkeypatch: 
     while beats.call_count < 3:
         time.sleep(0.01)
     heartbeat.stop()
-    assert {call.args for call in beats.call_args_list} == {(tmp_path / lease.LEASE,)}
+    assert {call.args for call in beats.call_args_list} == {(tmp_path / lease.LEASE_FILE,)}
 
 
 @pytest.mark.parametrize("hidden", [errno.EMFILE, errno.ENOENT], ids=["no file can be opened", "/proc hides it"])
@@ -149,13 +149,13 @@ def test_an_owner_counts_as_alive_if_proc_is_unreadable(
         return read(path, *arguments, **options)
 
     monkeypatch.setattr(Path, "read_text", no_proc)
-    assert not abandoned(tmp_path)
+    assert not is_abandoned(tmp_path)
     with monkeypatch.context() as kernel:
         kernel.setattr(os, "kill", Mock(side_effect=PermissionError))
-        assert not abandoned(tmp_path), "a process of another user counts as alive"
+        assert not is_abandoned(tmp_path), "a process of another user counts as alive"
     os.kill(owner.pid, signal.SIGKILL)
     owner.wait(timeout=10)
-    assert abandoned(tmp_path)
+    assert is_abandoned(tmp_path)
 
 
 @pytest.mark.parametrize("visible", [True, False])
@@ -163,26 +163,26 @@ def test_an_owner_in_another_container_counts_as_alive(tmp_path: Path, visible: 
     """Check that a process in another PID namespace counts as alive, although its process id does not exist here."""
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
         pass
-    space = process_space() if visible else "another boot or namespace"
-    theirs = replace(Owner.this_process(), pid=ended.pid, began="1", space=space)
-    (tmp_path / lease.LEASE).write_text(json.dumps(asdict(theirs)))
-    assert abandoned(tmp_path) == visible
+    space = pid_namespace_id() if visible else "another boot or namespace"
+    theirs = replace(LeaseOwner.this_process(), pid=ended.pid, began="1", space=space)
+    (tmp_path / lease.LEASE_FILE).write_text(json.dumps(asdict(theirs)))
+    assert is_abandoned(tmp_path) == visible
 
 
 def test_a_folder_that_only_another_user_may_read(tmp_path: Path, forbid: Callable[[Path], None]) -> None:
     """Check that a folder that only another user may read counts as in use, without waiting for a timeout."""
     write_lease(tmp_path)
     forbid(tmp_path)
-    assert not abandoned(tmp_path)
+    assert not is_abandoned(tmp_path)
     assert not seems_abandoned(tmp_path)
-    assert abandoned_among([tmp_path]) == set()
+    assert find_abandoned([tmp_path]) == set()
 
 
 @pytest.mark.parametrize("content", ["", "{", "[]", '{"token": "1"}'])
 def test_an_incomplete_lease_has_to_expire(tmp_path: Path, clock: list[float], content: str) -> None:
     """Check that a folder whose lease is incomplete after a power failure counts as abandoned after the timeout."""
-    (tmp_path / lease.LEASE).write_text(content)
-    assert read_owner(tmp_path) is None
-    assert not abandoned(tmp_path)
-    clock[0] += lease.TIMEOUT_SECONDS
-    assert abandoned(tmp_path)
+    (tmp_path / lease.LEASE_FILE).write_text(content)
+    assert read_lease(tmp_path) is None
+    assert not is_abandoned(tmp_path)
+    clock[0] += lease.LEASE_TIMEOUT_SECONDS
+    assert is_abandoned(tmp_path)

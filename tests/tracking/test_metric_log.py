@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError
 
 
@@ -89,7 +89,7 @@ def test_a_damaged_line_is_named(spool: MetricLog, line: str) -> None:
 
 _POINTS = st.lists(
     st.builds(
-        Point,
+        MetricPoint,
         st.integers(0, 2**41),
         st.integers(0, 1000),
         st.dictionaries(st.sampled_from(["loss", "spread"]), st.floats(), min_size=1),
@@ -99,7 +99,7 @@ _POINTS = st.lists(
 
 
 @given(_POINTS)
-def test_sending_a_log_twice_creates_no_duplicates(record: Callable[..., Record], points: list[Point]) -> None:
+def test_sending_a_log_twice_creates_no_duplicates(record: Callable[..., Record], points: list[MetricPoint]) -> None:
     """Check that sending a metric log twice creates no duplicate points, not even of NaN."""
     store = MemoryStore()
     store.put(record(), points, "1", {})

@@ -13,12 +13,12 @@ from unittest.mock import patch
 import pytest
 
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.results import Live
-from harness.tracking.runs_folder import STOPPED_EARLY, Runs
-from harness.tracking.store import Stored, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.results import LiveResults
+from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
+from harness.tracking.store import TrackedRun, TrackingError
+from harness.tracking.sync import sync_runs
 from tests.support import CHECKOUT
 
 pytest.importorskip("mlflow")
@@ -28,11 +28,14 @@ from mlflow.tracking import MlflowClient
 
 from harness.tracking import mlflow_store
 from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.store import EXPERIMENT
+from harness.tracking.store import EXPERIMENT_NAME
 
 Make = Callable[..., Record]
 KEY = "0" * 16
-POINTS = [Point(1_000, 10, {"pretrain.loss": 4.0, "pretrain.spread": 0.5}), Point(2_000, 20, {"pretrain.loss": 3.0})]
+POINTS = [
+    MetricPoint(1_000, 10, {"pretrain.loss": 4.0, "pretrain.spread": 0.5}),
+    MetricPoint(2_000, 20, {"pretrain.loss": 3.0}),
+]
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +51,7 @@ def store(uri: str) -> MlflowStore:
 
 def _runs(uri: str, key: str) -> list[Run]:
     client = MlflowClient(uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT)
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None
     found: list[Run] = client.search_runs([experiment.experiment_id], f"tags.`harness.key` = '{key}'")
     return found
@@ -96,7 +99,7 @@ def test_the_in_memory_store_behaves_like_mlflow(store: MlflowStore, record: Mak
 def test_infinities_and_nan(store: MlflowStore, uri: str, record: Make) -> None:
     """Check that infinities, which MLflow's tables cannot hold, and NaN are read back exactly."""
     results = {"up": math.inf, "down": -math.inf, "none": math.nan, "most": 1.79e308}
-    store.put(record("3" * 16, results=results), [Point(1, 1, {"loss": math.nan})] * 2, "1", {})
+    store.put(record("3" * 16, results=results), [MetricPoint(1, 1, {"loss": math.nan})] * 2, "1", {})
     found = store.find(["3" * 16])["3" * 16].results
     assert (found["up"], found["down"], found["most"]) == (math.inf, -math.inf, 1.79e308)
     assert math.isnan(found["none"])
@@ -171,18 +174,18 @@ def test_a_retry_replaces_the_former_attempt(store: MlflowStore, uri: str, recor
     assert _history(uri, key, "cost.wall_s") == [(3_000_000, 0, 7.0)]
 
 
-def test_a_result_corrected_by_hand(store: MlflowStore, uri: str, record: Make, runs: Runs) -> None:
+def test_a_result_corrected_by_hand(store: MlflowStore, uri: str, record: Make, runs: RunsFolder) -> None:
     """Check that a corrected result replaces a larger one, although MLflow prefers the larger of two values."""
     key = "8" * 16
     for results in ({"x": 90.0, "y": 1.0, "z": math.nan}, {"x": 80.0, "z": math.nan}):
         runs.write(record(key, results=results))
-        assert sync(runs, store, [key]) == [key]
+        assert sync_runs(runs, store, [key]) == [key]
         found = store.find([key])[key].results
         assert found.keys() == results.keys()
         assert found["x"] == results["x"]
     (run,) = _runs(uri, key)
     runs.write(record(key, results={"x": 80.0, "z": math.nan, "more": 1.0}))
-    assert sync(runs, store, [key]) == [key]
+    assert sync_runs(runs, store, [key]) == [key]
     assert [one.info.run_id for one in _runs(uri, key)] == [run.info.run_id], (
         "the correction must not create another run"
     )
@@ -256,8 +259,8 @@ def test_listing_all_runs_equals_single_searches(
         for start in (run.info.start_time, run.info.start_time + 1):
             client.create_run(run.info.experiment_id, start_time=start, tags={"harness.key": key})
     one_by_one = store.find(keys)
-    monkeypatch.setattr(mlflow_store, "MANY", len(keys))
-    monkeypatch.setattr(mlflow_store, "PAGE", 4)
+    monkeypatch.setattr(mlflow_store, "LIST_ALL_FROM_KEYS", len(keys))
+    monkeypatch.setattr(mlflow_store, "RUNS_PER_PAGE", 4)
     searched: list[str] = []
     monkeypatch.setattr(MlflowStore, "_runs", lambda _, __, key, ___: searched.append(key))
     assert store.find(keys) == one_by_one
@@ -265,25 +268,25 @@ def test_listing_all_runs_equals_single_searches(
     assert not searched
 
 
-def test_dropped_points_are_removed(store: MlflowStore, uri: str, record: Make, runs: Runs) -> None:
+def test_dropped_points_are_removed(store: MlflowStore, uri: str, record: Make, runs: RunsFolder) -> None:
     """Check that metric values that a resumed run has discarded are also removed from MLflow."""
     key = "6" * 16
-    spool = MetricLog(runs.folder(key) / "spool.jsonl")
+    spool = MetricLog(runs.attempt_folder(key) / "spool.jsonl")
     runs.write(record(key, state="running", ended_unix_s=None))
     for step in (10, 20):
         spool.append(step, {"loss": 1.0})
-    sync(runs, store, [key])
+    sync_runs(runs, store, [key])
     spool.drop_after(10)
     spool.append(20, {"loss": 2.0})
-    assert sync(runs, store, [key]) == [key]
+    assert sync_runs(runs, store, [key]) == [key]
     assert [(step, value) for _, step, value in _history(uri, key, "loss")] == [(10, 1.0), (20, 2.0)]
-    assert sync(runs, store, [key]) == []
+    assert sync_runs(runs, store, [key]) == []
 
 
 def test_runs_that_exceed_the_limits_of_one_call(store: MlflowStore, uri: str, record: Make) -> None:
     """Check that a run arrives complete if it exceeds MLflow's limits of 1000 metrics and 100 parameters per call."""
     spec = {f"p{i}": i for i in range(150)}
-    points = [Point(step, step, {"a": 1.0, "b": 2.0}) for step in range(600)]
+    points = [MetricPoint(step, step, {"a": 1.0, "b": 2.0}) for step in range(600)]
     store.put(record("7" * 16, spec=spec), points, "1", {})
     assert len(_history(uri, "7" * 16, "a")) == len(_history(uri, "7" * 16, "b")) == 600
     (run,) = _runs(uri, "7" * 16)
@@ -296,7 +299,7 @@ def test_an_unreachable_server() -> None:
     with socket.socket() as probe:  # binding to port 0 finds a free port
         probe.bind(("127.0.0.1", 0))
         address = f"http://127.0.0.1:{probe.getsockname()[1]}"
-    with pytest.raises(StoreError, match=f"^MLflow at {address} does not answer: ") as caught:
+    with pytest.raises(TrackingError, match=f"^MLflow at {address} does not answer: ") as caught:
         MlflowStore(address).find([KEY])
     assert "\n" not in str(caught.value)
 
@@ -305,7 +308,7 @@ def test_a_file_that_is_no_database(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     """Check that a file that is not a database gives a one-sentence error."""
     (tmp_path / "mlflow.db").write_bytes(b"no database " * 100)
     monkeypatch.setattr(utils, "MAX_RETRY_COUNT", 1)  # otherwise MLflow retries for 100 seconds
-    with pytest.raises(StoreError, match=r"does not answer: .*file is not a database"):
+    with pytest.raises(TrackingError, match=r"does not answer: .*file is not a database"):
         MlflowStore(f"sqlite:///{tmp_path / 'mlflow.db'}").find([KEY])
 
 
@@ -317,7 +320,7 @@ def test_a_read_only_database(
     store.put(record("7" * 16), [], "1", {})
     monkeypatch.setattr(utils, "MAX_RETRY_COUNT", 1)
     locked = MlflowStore(f"sqlite:///file:{uri.removeprefix('sqlite:///')}?mode=ro&uri=true")
-    with pytest.raises(StoreError, match=r"does not answer: attempt to write a readonly database$"):
+    with pytest.raises(TrackingError, match=r"does not answer: attempt to write a readonly database$"):
         locked.put(record("8" * 16), [], "1", {})
 
 
@@ -325,37 +328,37 @@ def test_an_invalid_tracking_uri(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the error for an invalid MLFLOW_TRACKING_URI names this address."""
     monkeypatch.setattr(utils, "MAX_RETRY_COUNT", 1)
     unused: Any = MlflowStore("nonsense://somewhere")
-    with pytest.raises(StoreError, match="nonsense://somewhere"):
+    with pytest.raises(TrackingError, match="nonsense://somewhere"):
         unused.find([KEY])
 
 
-def test_a_run_that_a_search_has_stopped(store: MlflowStore, uri: str, record: Make, runs: Runs) -> None:
+def test_a_run_that_a_search_has_stopped(store: MlflowStore, uri: str, record: Make, runs: RunsFolder) -> None:
     """Check that MLflow shows a stopped training neither as running nor as finished, until it continues."""
     key, seen = "c1" * 8, []
     runs.write(record(key, state="running", ended_unix_s=None, results={}, cost={}))
-    MetricLog(runs.folder(key) / "spool.jsonl").append(88, {"pretrain.loss": 1.0})
+    MetricLog(runs.attempt_folder(key) / "spool.jsonl").append(88, {"pretrain.loss": 1.0})
     for change in (Path.exists, Path.touch, Path.unlink):
-        change(runs.folder(key) / STOPPED_EARLY)
-        sync(runs, store, [key])
+        change(runs.attempt_folder(key) / STOPPED_EARLY_FILE)
+        sync_runs(runs, store, [key])
         (run,) = _runs(uri, key)
         seen.append((run.info.status, run.data.tags.get("harness.error")))
     assert seen == [("RUNNING", None), ("KILLED", "stopped at update 88 by a search"), ("RUNNING", None)]
 
 
 def test_runs_are_found_by_their_start_times(
-    store: MlflowStore, record: Make, runs: Runs, monkeypatch: pytest.MonkeyPatch
+    store: MlflowStore, record: Make, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a report with nothing to send makes one search, and that pages miss no run, even with equal times."""
     began = {f"d{number:015x}": 5_000.0 + start for number, start in enumerate((0, 1, 2, 2, 2, 2, 2, 3, 4, 5, 6, 7))}
     for key, start in began.items():
         runs.write(record(key, spec={}, started_unix_s=start))
-    sync(runs, store, began)
-    expected, known = store.find(began), dict[str, Stored]()
+    sync_runs(runs, store, began)
+    expected, known = store.find(began), dict[str, TrackedRun]()
     with patch.object(MlflowClient, "search_runs", autospec=True, side_effect=MlflowClient.search_runs) as search:
-        assert sync(runs, store, began, unchanged=known) == []
-        assert Live(store, runs, known).find(began) == expected
+        assert sync_runs(runs, store, began, unchanged=known) == []
+        assert LiveResults(store, runs, known).find(began) == expected
     assert (search.call_count, len(expected)) == (1, len(began))
-    monkeypatch.setattr(mlflow_store, "PAGE", 3)
+    monkeypatch.setattr(mlflow_store, "RUNS_PER_PAGE", 3)
     for step in (1, 2, 5, 11):
         some = {**dict(list(began.items())[::step]), "absent": 5_002.5}
         assert store.find(some, some) == {key: expected[key] for key in some if key in began}

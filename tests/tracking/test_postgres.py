@@ -13,12 +13,12 @@ import pytest
 from mlflow.tracking import MlflowClient
 
 from harness.tracking import mlflow_store
-from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import EXPERIMENT, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import EXPERIMENT_NAME, TrackingError
+from harness.tracking.sync import sync_runs
 from tests.support.programs.mlflow_server import Server
 from tests.support.programs.postgres import WITHOUT, Postgres, find_postgres
 from tests.support.stress.mlflow_points import difference
@@ -64,7 +64,7 @@ def _kill_in_turn(services: list[Postgres | Server], counts: Counts) -> None:
 @pytest.mark.timeout(600)
 def test_the_database_is_killed_while_processes_write(postgres: Postgres, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if the database is killed while several processes write."""
-    runs = Runs(tmp_path / "runs")
+    runs = RunsFolder(tmp_path / "runs")
     told = write_all(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
     found = difference(runs, postgres.uri)
     assert found.points > 1000
@@ -77,7 +77,7 @@ def test_the_database_is_killed_while_processes_write(postgres: Postgres, tmp_pa
 @pytest.mark.timeout(600)
 def test_database_and_server_are_killed_while_processes_write(empty: Postgres, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""
-    runs = Runs(tmp_path / "runs")
+    runs = RunsFolder(tmp_path / "runs")
     with Server(tmp_path, empty.uri) as server:
         told = write_all(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
         found = difference(runs, empty.uri)
@@ -99,7 +99,7 @@ def test_a_dead_database_is_reported_at_once(
     postgres.kill()
     try:
         for store in (before, MlflowStore(postgres.uri)):
-            with pytest.raises(StoreError, match="does not answer") as caught:
+            with pytest.raises(TrackingError, match="does not answer") as caught:
                 store.find([KEY])
             assert "\n" not in str(caught.value)
     finally:
@@ -109,17 +109,17 @@ def test_a_dead_database_is_reported_at_once(
     assert (said.out, said.err) == ("", "")
 
 
-def test_duplicate_runs_are_merged(postgres: Postgres, record: Callable[..., Record], runs: Runs) -> None:
+def test_duplicate_runs_are_merged(postgres: Postgres, record: Callable[..., Record], runs: RunsFolder) -> None:
     """Check that a sync leaves one complete MLflow run if a repeated request has created several runs for one key."""
     client = MlflowClient(postgres.uri)
     store = MlflowStore(postgres.uri)
     store.find([KEY])
-    experiment = client.get_experiment_by_name(EXPERIMENT).experiment_id
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME).experiment_id
     runs.write(record(KEY))
-    MetricLog(runs.folder(KEY) / "spool.jsonl").append(1, {"loss": 1.0})
+    MetricLog(runs.attempt_folder(KEY) / "spool.jsonl").append(1, {"loss": 1.0})
     tags = {"harness.key": KEY, "harness.started": "1000.5", "harness.forgotten": "0"}
     made = [client.create_run(experiment, start_time=1_000_500, tags=tags).info.run_id for _ in range(3)]
-    assert sync(runs, store, [KEY]) == [KEY]
+    assert sync_runs(runs, store, [KEY]) == [KEY]
     (left,) = client.search_runs([experiment], f"tags.`harness.key` = '{KEY}'")
     assert left.info.run_id in made
     assert left.data.metrics["loss"] == 1.0
@@ -132,8 +132,8 @@ def test_a_new_run_rejects_outdated_points_at_once(
     """Check that another sweep cannot add outdated metrics to a resumed run while MLflow creates this run."""
     key, store, log = "c" * 16, MlflowStore(postgres.uri), mlflow_store._log_metrics
     running = record(key, state="running", ended_unix_s=None, results={}, cost={})
-    before = [Point(1_000, 10, {"loss": 1.0}), Point(2_000, 20, {"loss": 2.0})]
-    now = [before[0], Point(3_000, 20, {"loss": 3.0})]
+    before = [MetricPoint(1_000, 10, {"loss": 1.0}), MetricPoint(2_000, 20, {"loss": 2.0})]
+    now = [before[0], MetricPoint(3_000, 20, {"loss": 3.0})]
 
     def late(*told: Any) -> None:
         monkeypatch.setattr(mlflow_store, "_log_metrics", log)
@@ -141,11 +141,11 @@ def test_a_new_run_rejects_outdated_points_at_once(
         log(*told)
 
     monkeypatch.setattr(mlflow_store, "_log_metrics", late)
-    with suppress(StoreError):  # another sweep may have deleted the run in MLflow
+    with suppress(TrackingError):  # another sweep may have deleted the run in MLflow
         store.put(running, now, "2", {}, forgotten=1)
     store.put(running, now, "2", {}, forgotten=1)
     client = MlflowClient(postgres.uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT).experiment_id
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME).experiment_id
     (run,) = client.search_runs([experiment], f"tags.`harness.key` = '{key}'")
     history = client.get_metric_history(run.info.run_id, "loss")
     assert [(point.step, point.value) for point in history] == [(10, 1.0), (20, 3.0)]

@@ -16,19 +16,19 @@ from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.metric_log import MetricLog, Point
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.results import Live
-from harness.tracking.results_file import FORM, ResultsFile, write_results_file
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import Stored
+from harness.tracking.results import LiveResults
+from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, write_results_file
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackedRun
 
 Make = Callable[..., Record]
 A, B, C = "a" * 16, "b" * 16, "c" * 16
 
 
 @pytest.fixture
-def live(runs: Runs, record: Make) -> Live:
+def live(runs: RunsFolder, record: Make) -> LiveResults:
     """Return the results of two runs, with values that JSON cannot represent."""
     store = MemoryStore("sqlite:///mlflow.db")
     odd = {"up": math.inf, "down": -math.inf, "x": 0.1 + 0.2}
@@ -36,14 +36,14 @@ def live(runs: Runs, record: Make) -> Live:
     for each in (one, record(B, results={"x": 2.0})):
         runs.write(each)
         store.put(each, [], "1", {"table.5b": "byol"})
-    spool = MetricLog(runs.folder(A) / "spool.jsonl")
+    spool = MetricLog(runs.attempt_folder(A) / "spool.jsonl")
     spool.append(1, {"loss": 4.0})
     spool.append(2, {"loss": math.inf, "spread": 0.1})
-    return Live(store, runs)
+    return LiveResults(store, runs)
 
 
 @pytest.mark.parametrize("name", ["results.json", "results.json.gz"])
-def test_exported_results_are_read_back_exactly(live: Live, tmp_path: Path, name: str) -> None:
+def test_exported_results_are_read_back_exactly(live: LiveResults, tmp_path: Path, name: str) -> None:
     """Check that every number, record and curve is read back exactly from an exported file."""
     path = tmp_path / name
     assert write_results_file(path, live, [B, A, C, A], "c0ffee") == 2
@@ -67,7 +67,7 @@ def test_exported_results_are_read_back_exactly(live: Live, tmp_path: Path, name
     assert read.folder(A) is None
 
 
-def test_equal_runs_give_identical_files(live: Live, tmp_path: Path) -> None:
+def test_equal_runs_give_identical_files(live: LiveResults, tmp_path: Path) -> None:
     """Check that exporting the same runs in another order gives an identical file."""
     for suffix in ("json", "json.gz"):
         one, other = tmp_path / f"one.{suffix}", tmp_path / f"other.{suffix}"
@@ -77,7 +77,7 @@ def test_equal_runs_give_identical_files(live: Live, tmp_path: Path) -> None:
     assert gzip.decompress((tmp_path / "one.json.gz").read_bytes()) == (tmp_path / "one.json").read_bytes()
 
 
-def test_the_file_is_strict_json(live: Live, tmp_path: Path) -> None:
+def test_the_file_is_strict_json(live: LiveResults, tmp_path: Path) -> None:
     """Check that a results file is strict JSON in the format described in docs/results-file.md."""
     write_results_file(tmp_path / "results.json", live, [A], "c0ffee")
 
@@ -85,7 +85,7 @@ def test_the_file_is_strict_json(live: Live, tmp_path: Path) -> None:
         raise AssertionError(f"{name} is no JSON")
 
     raw = json.loads((tmp_path / "results.json").read_bytes(), parse_constant=no_json)
-    assert raw["form"] == FORM
+    assert raw["form"] == FORMAT_VERSION
     run = raw["runs"][A]
     assert run.keys() == {"stored", "record", "curve", "digest"}
     assert run["stored"]["results"]["up"] == {"not_finite": "inf"}
@@ -93,7 +93,7 @@ def test_the_file_is_strict_json(live: Live, tmp_path: Path) -> None:
     assert run["curve"]["metrics"] == {"loss": [4.0, {"not_finite": "inf"}], "spread": [None, 0.1]}
 
 
-def test_a_failed_export_keeps_the_old_file(live: Live, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_export_keeps_the_old_file(live: LiveResults, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the old results file is kept if an export fails."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A], "c0ffee")
@@ -133,7 +133,9 @@ def _changed(content: bytes, old: str, new: str) -> bytes:
         (lambda content: _changed(content, "passed", "pasted"), f"runs.{A}: is damaged, its digest differs"),
     ],
 )
-def test_damaged_files_are_refused(live: Live, tmp_path: Path, damage: Callable[[bytes], bytes], told: str) -> None:
+def test_damaged_files_are_refused(
+    live: LiveResults, tmp_path: Path, damage: Callable[[bytes], bytes], told: str
+) -> None:
     """Check that a damaged results file is refused with the location of the damage."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A, B], "c0ffee")
@@ -142,7 +144,7 @@ def test_damaged_files_are_refused(live: Live, tmp_path: Path, damage: Callable[
         ResultsFile(path)
 
 
-def test_truncated_and_missing_files_are_refused(live: Live, tmp_path: Path) -> None:
+def test_truncated_and_missing_files_are_refused(live: LiveResults, tmp_path: Path) -> None:
     """Check that truncated and missing results files are refused."""
     path = tmp_path / "results.json.gz"
     write_results_file(path, live, [A, B], "c0ffee")
@@ -156,7 +158,7 @@ def test_truncated_and_missing_files_are_refused(live: Live, tmp_path: Path) -> 
         ResultsFile(path)
 
 
-def test_a_value_of_the_wrong_type_is_named(live: Live, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_value_of_the_wrong_type_is_named(live: LiveResults, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the error for a value of the wrong type says where in the results file the value is."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A], "c0ffee")
@@ -168,15 +170,15 @@ def test_a_value_of_the_wrong_type_is_named(live: Live, tmp_path: Path, monkeypa
         ResultsFile(path).find([A])
 
 
-class Curve(Live):
+class Curve(LiveResults):
     """The results of a single run, with the given metric values."""
 
-    def __init__(self, points: list[Point]) -> None:
-        super().__init__(MemoryStore(), Runs(Path("nowhere")))
+    def __init__(self, points: list[MetricPoint]) -> None:
+        super().__init__(MemoryStore(), RunsFolder(Path("nowhere")))
         self._points = points
-        self._seen = {A: Stored(A, "run", "done", "")}
+        self._seen = {A: TrackedRun(A, "run", "done", "")}
 
-    def curve(self, _key: str) -> list[Point]:
+    def curve(self, _key: str) -> list[MetricPoint]:
         return self._points
 
 
@@ -184,7 +186,7 @@ class Curve(Live):
 @given(
     st.lists(
         st.builds(
-            Point,
+            MetricPoint,
             st.integers(0, 2**41),
             st.integers(0, 1000),
             st.dictionaries(st.text(max_size=5), st.floats(), max_size=3),
@@ -192,12 +194,12 @@ class Curve(Live):
         max_size=8,
     )
 )
-def test_any_curve_is_read_back(points: list[Point]) -> None:
+def test_any_curve_is_read_back(points: list[MetricPoint]) -> None:
     """Check that results files keep any learning curve: odd names, NaN, empty points, several points at one step."""
     with tempfile.TemporaryDirectory() as folder:
         write_results_file(Path(folder) / "results.json", Curve(points), [A], "")
         assert repr(_sorted(ResultsFile(Path(folder) / "results.json").curve(A))) == repr(_sorted(points))
 
 
-def _sorted(points: list[Point]) -> list[Point]:
-    return [Point(point.time_unix_ms, point.step, dict(sorted(point.metrics.items()))) for point in points]
+def _sorted(points: list[MetricPoint]) -> list[MetricPoint]:
+    return [MetricPoint(point.time_unix_ms, point.step, dict(sorted(point.metrics.items()))) for point in points]

@@ -22,23 +22,23 @@ from harness.tracking import lease
 from harness.tracking.attempt import Attempt
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.retire import retire
-from harness.tracking.runs_folder import FEATURES, Runs
+from harness.tracking.retire import retire_run
+from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
-from harness.tracking.sync import sync
+from harness.tracking.sync import sync_runs
 
 Tiny = tuple[Pretrain, Linear]
 
 
 def test_retiring_an_encoder_retires_its_evaluations(
-    runs: Runs, two_cells: Expansion, write: Callable[..., Record]
+    runs: RunsFolder, two_cells: Expansion, write: Callable[..., Record]
 ) -> None:
     """Check that retiring an encoder retires its evaluations too, but no other runs."""
     for member in two_cells.members[:2]:
         write(member.subject, "done")
         write(member.evaluation, "done")
     mine, other = two_cells.members[:2]
-    retired = retire(runs, mine.subject_key, "wrong data")
+    retired = retire_run(runs, mine.subject_key, "wrong data")
     assert {record.key for record in retired} == {mine.subject_key, mine.evaluation_key}
     for member, expected in ((mine, "missing"), (other, "done")):
         assert read_status(runs, member.subject_key, member.subject) == expected
@@ -49,43 +49,47 @@ def test_retiring_an_encoder_retires_its_evaluations(
 
 
 def test_retiring_in_a_read_only_home(
-    runs: Runs, tiny: Tiny, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that retiring a run in a read-only HARNESS_HOME gives a one-sentence error instead of a traceback."""
     key = write(tiny[0], "done").key
     monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(errno.EROFS, "Read-only file system")))
     with pytest.raises(ConfigError, match=r"cannot be written \(Read-only file system\); run this command as a user"):
-        retire(runs, key, "wrong data")
+        retire_run(runs, key, "wrong data")
 
 
-def test_retiring_a_candidate_retires_the_choice(runs: Runs, write: Callable[..., Record]) -> None:
+def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callable[..., Record]) -> None:
     """Check that retiring a fine-tuning also retires the run that selects the best, but not the other fine-tunings."""
     member = expand("8", "laptop", seeds=1, cell="byol").members[0]
     for spec in member.specs.values():
         write(spec, "done")
     first, second = (run_key(candidate) for candidate in member.candidates)
-    assert {record.key for record in retire(runs, first, "wrong")} == {first, member.evaluation_key}
+    assert {record.key for record in retire_run(runs, first, "wrong")} == {first, member.evaluation_key}
     assert read_status(runs, second, member.candidates[1]) == "done"
-    assert {record.key for record in retire(runs, member.subject_key, "wrong")} == set(member.keys)
+    assert {record.key for record in retire_run(runs, member.subject_key, "wrong")} == set(member.keys)
 
 
-def test_a_retired_run_starts_from_scratch(runs: Runs, place: RunContext, tiny: Tiny) -> None:
+def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a retired run starts from scratch, with its old files kept and its old metrics replaced."""
     store = MemoryStore()
     key = write_spec(runs, tiny[0])
     first = execute(key, place)
-    (runs.folder(key) / FEATURES).mkdir()
-    sync(runs, store, [key])
-    retire(runs, key, "try again")
-    sync(runs, store, [key])
+    (runs.attempt_folder(key) / FEATURES_FOLDER).mkdir()
+    sync_runs(runs, store, [key])
+    retire_run(runs, key, "try again")
+    sync_runs(runs, store, [key])
     assert store.runs[key].state == "retired"
     again = execute(key, place)
     assert again.started_unix_s > first.started_unix_s
     assert again.results == first.results
-    aside = runs.base(key) / "attempt-1"
-    assert {"record.json", "spool.jsonl", "encoder.safetensors", FEATURES} <= {path.name for path in aside.iterdir()}
-    assert not (runs.folder(key) / FEATURES).exists(), "the cached features of the retired encoder must be gone"
-    sync(runs, store, [key])
+    aside = runs.run_folder(key) / "attempt-1"
+    assert {"record.json", "spool.jsonl", "encoder.safetensors", FEATURES_FOLDER} <= {
+        path.name for path in aside.iterdir()
+    }
+    assert not (runs.attempt_folder(key) / FEATURES_FOLDER).exists(), (
+        "the cached features of the retired encoder must be gone"
+    )
+    sync_runs(runs, store, [key])
     assert store.runs[key].state == "done"
     assert len(store.points[key]) == len({(step, name) for _, step, name in store.points[key]}), (
         "the old and the new metrics are mixed"
@@ -93,7 +97,7 @@ def test_a_retired_run_starts_from_scratch(runs: Runs, place: RunContext, tiny: 
 
 
 def test_runs_that_cannot_be_retired(
-    runs: Runs,
+    runs: RunsFolder,
     tiny: Tiny,
     write: Callable[..., Record],
     hold: Callable[[str], Attempt],
@@ -101,9 +105,9 @@ def test_runs_that_cannot_be_retired(
 ) -> None:
     """Check that a run cannot be retired while it is running, or if its key is unknown."""
     with pytest.raises(ConfigError, match="there is no run nonsense"):
-        retire(runs, "nonsense", "why not")
+        retire_run(runs, "nonsense", "why not")
     record = write(tiny[0], "running")
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     hold(record.key)
     with pytest.raises(ConfigError, match="is running"):
-        retire(runs, record.key, "why not")
+        retire_run(runs, record.key, "why not")

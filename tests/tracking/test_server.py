@@ -11,9 +11,9 @@ from mlflow.tracking import MlflowClient
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import EXPERIMENT, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import EXPERIMENT_NAME, TrackingError
+from harness.tracking.sync import sync_runs
 from tests.support.programs.mlflow_server import Server
 
 pytestmark = pytest.mark.server
@@ -29,7 +29,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 def _points(server: Server) -> list[tuple[int, float]]:
     client = MlflowClient(server.uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT)
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None
     (run,) = client.search_runs([experiment.experiment_id])
     return sorted((point.step, point.value) for point in client.get_metric_history(run.info.run_id, "loss"))
@@ -38,31 +38,31 @@ def _points(server: Server) -> list[tuple[int, float]]:
 @pytest.mark.timeout(300)
 def test_a_server_that_dies_and_returns(server: Server, tmp_path: Path, record: Callable[..., Record]) -> None:
     """Check that runs keep logging while the server is down, and that each metric value is sent exactly once."""
-    runs, store = Runs(tmp_path / "runs"), MlflowStore(server.uri)
-    spool = MetricLog(runs.folder(KEY) / "spool.jsonl")
+    runs, store = RunsFolder(tmp_path / "runs"), MlflowStore(server.uri)
+    spool = MetricLog(runs.attempt_folder(KEY) / "spool.jsonl")
     runs.write(record(KEY, state="running", ended_unix_s=None, results={}))
     for step in range(10):
         spool.append(step, {"loss": float(step)})
-    assert sync(runs, store, [KEY]) == [KEY]
+    assert sync_runs(runs, store, [KEY]) == [KEY]
 
     server.kill()
     for step in range(10, 20):
         spool.append(step, {"loss": float(step)})
-    with pytest.raises(StoreError, match="does not answer"):
-        sync(runs, store, [KEY])
+    with pytest.raises(TrackingError, match="does not answer"):
+        sync_runs(runs, store, [KEY])
 
     server.start()
     runs.write(record(KEY))
     whole = [(step, float(step)) for step in range(20)]
-    assert sync(runs, store, [KEY]) == [KEY]
+    assert sync_runs(runs, store, [KEY]) == [KEY]
     assert _points(server) == whole
-    assert sync(runs, store, [KEY]) == [], "a second sync must send nothing"
+    assert sync_runs(runs, store, [KEY]) == [], "a second sync must send nothing"
     told = store.find([KEY])[KEY]
 
     server.kill()
     (tmp_path / DATABASE).unlink()
     server.start()
-    assert sync(runs, MlflowStore(server.uri), [KEY], rebuild=True) == [KEY]
+    assert sync_runs(runs, MlflowStore(server.uri), [KEY], rebuild=True) == [KEY]
     assert _points(server) == whole
     rebuilt = MlflowStore(server.uri).find([KEY])[KEY]
     assert (rebuilt.state, rebuilt.results, rebuilt.flags) == (told.state, told.results, told.flags)

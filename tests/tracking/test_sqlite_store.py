@@ -13,16 +13,16 @@ from pathlib import Path
 import pytest
 
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.sqlite_store import SCHEMA, SqliteStore, store_at
-from harness.tracking.store import StoreError
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.sqlite_store import SCHEMA, SqliteStore, open_tracking_store
+from harness.tracking.store import TrackingError
+from harness.tracking.sync import sync_runs
 
 pytest.importorskip("mlflow")
 from mlflow.tracking import MlflowClient
 
 from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.store import EXPERIMENT
+from harness.tracking.store import EXPERIMENT_NAME
 
 Make = Callable[..., Record]
 
@@ -43,7 +43,7 @@ def uri(tmp_path_factory: pytest.TempPathFactory, record: Make) -> str:
     store.put(record("f" * 16), [], "1", {})
     store.forget(record("f" * 16))
     client = MlflowClient(uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT)
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None
     key = {"harness.key": "9" * 16, "harness.state": "done"}
     for start, value in ((2.0, 2.0), (3.0, 3.0), (1.0, 1.0)):  # reports use the latest of several runs with one key
@@ -94,7 +94,7 @@ def test_corrected_and_repeated_runs_report_their_latest_results(uri: str) -> No
 def test_reading_creates_no_files(tmp_path: Path) -> None:
     """Check that reading before the first run creates neither database nor folder."""
     path = tmp_path / "home" / "mlflow.db"
-    store = store_at(f"sqlite:///{path}")
+    store = open_tracking_store(f"sqlite:///{path}")
     assert isinstance(store, SqliteStore)
     assert store.find(KEYS) == {}
     assert not path.parent.exists()
@@ -110,7 +110,7 @@ def test_a_read_only_database_is_reported_at_once(
     database.touch()
     monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != locked)
     monkeypatch.setattr(SqliteStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
-    with pytest.raises(StoreError, match=f"^MLflow at sqlite:///{database} cannot be written$"):
+    with pytest.raises(TrackingError, match=f"^MLflow at sqlite:///{database} cannot be written$"):
         SqliteStore(f"sqlite:///{database}").put(record("a" * 16), [], "1", {})
 
 
@@ -131,21 +131,21 @@ def test_a_damaged_database(tmp_path: Path) -> None:
     """Check that a damaged database gives a one-sentence error."""
     (tmp_path / "mlflow.db").write_bytes(b"no database " * 100)
     uri = f"sqlite:///{tmp_path / 'mlflow.db'}"
-    with pytest.raises(StoreError, match=f"^MLflow at {uri} does not answer: file is not a database$"):
+    with pytest.raises(TrackingError, match=f"^MLflow at {uri} does not answer: file is not a database$"):
         SqliteStore(uri).find(KEYS)
 
 
 def test_other_addresses_are_read_through_mlflow() -> None:
     """Check that all addresses other than plain SQLite files are read through MLflow."""
-    assert isinstance(store_at("http://127.0.0.1:1"), MlflowStore)
-    assert isinstance(store_at("sqlite:///here.db?mode=ro"), MlflowStore)
+    assert isinstance(open_tracking_store("http://127.0.0.1:1"), MlflowStore)
+    assert isinstance(open_tracking_store("sqlite:///here.db?mode=ro"), MlflowStore)
 
 
 LOOK = """
 import sys
-from harness.tracking.runs_folder import Runs
-from harness.tracking.sqlite_store import store_at
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.sqlite_store import open_tracking_store
+from harness.tracking.sync import sync_runs
 from pathlib import Path
 runs = Runs(Path(sys.argv[1]))
 store = store_at(sys.argv[2])
@@ -153,9 +153,9 @@ print(sync(runs, store, runs.keys()), len(store.find(runs.keys())), "mlflow" in 
 """
 
 
-def test_reading_does_not_import_mlflow(uri: str, runs: Runs, record: Make) -> None:
+def test_reading_does_not_import_mlflow(uri: str, runs: RunsFolder, record: Make) -> None:
     """Check that reading finished runs does not import MLflow, which takes seconds."""
     runs.write(record("7" * 16))
-    sync(runs, store_at(uri), ["7" * 16])
+    sync_runs(runs, open_tracking_store(uri), ["7" * 16])
     command = [sys.executable, "-c", LOOK, str(runs.path), uri]
     assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "[] 1 False\n"

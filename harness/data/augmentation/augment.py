@@ -16,7 +16,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.core.devices import compiles_kernels, copied_together
+from harness.core.devices import can_compile_kernels, copy_arrays_to_device
 from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_taps
 from harness.data.augmentation.random_params import ViewParams
 
@@ -57,10 +57,10 @@ def make_views_torch(
     arrays = {name: getattr(params, name) for name in COLOUR_PARAMS if coloured}
     arrays |= {"blurred": blurred, "sigma": params.sigma[blurred], "solarized": np.flatnonzero(params.solarize)}
     with torch.no_grad(), torch.autocast(crops.device.type, enabled=False):
-        on_device = copied_together(arrays, crops.device)
+        on_device = copy_arrays_to_device(arrays, crops.device)
         x = _apply_randaugment(crops, params).permute(0, 3, 1, 2).to(dtype).div_(255)
         if coloured:
-            x = (_compiled_jitter_and_grayscale() if compiles_kernels(x.device) else jitter_and_grayscale)(
+            x = (_compiled_jitter_and_grayscale() if can_compile_kernels(x.device) else jitter_and_grayscale)(
                 x, {name: on_device[name] for name in COLOUR_PARAMS}
             )
         x = _apply_to_rows(on_device["blurred"], x, lambda part: gaussian_blur(part, on_device["sigma"], taps))

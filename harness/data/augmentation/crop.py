@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.core.devices import copied_together
+from harness.core.devices import copy_arrays_to_device
 from harness.data.augmentation.filters import BICUBIC_A, BICUBIC_TABLE_STEPS
 from harness.data.augmentation.random_params import ViewParams
 
@@ -47,7 +47,7 @@ def crop_and_resize_float(pixels: Tensor, params: ViewParams, size: int) -> Tens
     """
     batch, height, width, channels = pixels.shape
     names = ("top", "height", "left", "width", "flip")
-    on_device = copied_together({name: getattr(params, name) for name in names}, pixels.device)
+    on_device = copy_arrays_to_device({name: getattr(params, name) for name in names}, pixels.device)
     rows = _resize_weights(on_device["top"], on_device["height"], height, size)
     columns = _resize_weights(on_device["left"], on_device["width"], width, size)
     columns = torch.where(on_device["flip"][:, None, None], columns.flip(1), columns)

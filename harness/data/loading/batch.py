@@ -10,7 +10,7 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.core.devices import copied_together, host_memory
+from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import ViewParams
 from harness.data.storage.beton import Beton
@@ -81,7 +81,7 @@ class Batch:
         """
         if device.type == "cpu":
             return self
-        small = copied_together({"index": self.index.numpy(), "label": self.label.numpy()}, device)
+        small = copy_arrays_to_device({"index": self.index.numpy(), "label": self.label.numpy()}, device)
         pixels = self.pixels.to(device, non_blocking=True)
         return replace(self, index=small["index"], label=small["label"], pixels=pixels)
 
@@ -97,7 +97,7 @@ def assemble_batch(beton: Beton, request: BatchRequest, pixels: Tensor) -> Batch
 def allocate_crops(request: BatchRequest, size: int) -> Tensor:
     """Allocate memory for the crops that a request describes."""
     shape = (len(request.positions), len(request.view_params), size, size, 3)
-    return host_memory(shape, torch.uint8)
+    return allocate_host_tensor(shape, torch.uint8)
 
 
 def classifier_labels(batch: Batch, record: RecordType) -> Tensor:
@@ -109,5 +109,5 @@ def classifier_labels(batch: Batch, record: RecordType) -> Tensor:
         return batch.label
     if record == "labels":
         flags = np.stack([decode_labels(target) for target in batch.targets])
-        return copied_together({"flags": flags}, batch.label.device)["flags"]
+        return copy_arrays_to_device({"flags": flags}, batch.label.device)["flags"]
     raise DataError(f"images with {record} have no labels for a classifier; use a dataset with class labels")

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.core.parallel_map import cores, in_order
+from harness.core.parallel_map import map_in_order, usable_cores
 from harness.data.augmentation import philox
 from harness.data.loading.torch_reader import PREFETCH_BATCHES, decode_image
 from harness.data.storage.beton import Beton
@@ -35,7 +35,7 @@ class DenseLoader:
     def __init__(self, dataset: Dataset, split: str, threads: int) -> None:
         self.numbers: Integers = dataset.image_numbers(split)
         self._beton, self._positions = Beton(dataset.beton_path(split)), dataset.positions(split)
-        self._pool = ThreadPoolExecutor(min(threads, cores()), thread_name_prefix="scenes")
+        self._pool = ThreadPoolExecutor(min(threads, usable_cores()), thread_name_prefix="scenes")
 
     def __len__(self) -> int:
         return len(self.numbers)
@@ -46,7 +46,7 @@ class DenseLoader:
         The last batch may be smaller. Several threads decode images and call `transform` for a few batches in advance.
         The result of `transform` must therefore not depend on when or in which thread it is called.
         """
-        examples = in_order(
+        examples = map_in_order(
             self._pool, functools.partial(self._make, transform, order), range(len(order)), PREFETCH_BATCHES * batch
         )
         while next_batch := list(itertools.islice(examples, batch)):

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.core.devices import copied_together
+from harness.core.devices import copy_arrays_to_device
 from harness.data.augmentation import augment
 from harness.data.loading.dense_loader import draw_uniforms
 from harness.data.storage.targets import decode_depth
@@ -66,7 +66,7 @@ class DepthBatch:
         }
         if frames[0].colours is not None:
             columns["colours"] = np.array([frame.colours for frame in frames], np.float64)
-        return cls(**copied_together(columns, device))
+        return cls(**copy_arrays_to_device(columns, device))
 
     def normalized_images(
         self, mean: tuple[float, float, float], std: tuple[float, float, float], dtype: torch.dtype

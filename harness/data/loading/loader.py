@@ -19,7 +19,7 @@ import numpy as np
 import torch
 
 from harness.core.errors import DataError
-from harness.core.parallel_map import cores
+from harness.core.parallel_map import usable_cores
 from harness.data.loading.batch import Batch, DrawViewParams, Integers
 from harness.data.loading.memory_reader import MemoryReader
 from harness.data.loading.torch_reader import TorchReader
@@ -51,7 +51,7 @@ class Loader:
         self._batch, self._size = batch, size
         self._device = device or torch.device("cpu")
         self._beton = _open_beton(beton, beton.stat().st_mtime_ns) if beton.exists() else Beton(beton)
-        self._reader: BatchReader = self._choose_reader(min(threads, cores()))
+        self._reader: BatchReader = self._choose_reader(min(threads, usable_cores()))
 
     def batches(self, order: np.ndarray, draw_params: DrawViewParams) -> Iterator[Batch]:
         """Return an iterator over batches of the images at the positions in `order`.

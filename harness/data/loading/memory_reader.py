@@ -8,7 +8,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.core.devices import copied_together
+from harness.core.devices import copy_arrays_to_device
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.loading.batch import Batch, BatchRequest, DrawViewParams, Integers, assemble_batch, batch_requests
 from harness.data.storage.beton import Beton
@@ -35,6 +35,6 @@ class MemoryReader:
         """Do nothing, because this reader has no threads."""
 
     def _crops(self, request: BatchRequest, size: int) -> Tensor:
-        positions = copied_together({"positions": request.positions}, self.pixels.device)["positions"]
+        positions = copy_arrays_to_device({"positions": request.positions}, self.pixels.device)["positions"]
         images = self.pixels.index_select(0, positions)
         return torch.stack([crop_and_resize(images, params, size) for params in request.view_params], dim=1)

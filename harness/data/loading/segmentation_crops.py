@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.core.devices import copied_together
+from harness.core.devices import copy_arrays_to_device
 from harness.data.augmentation import augment
 from harness.data.loading.dense_loader import draw_uniforms
 from harness.data.storage.targets import VOID, decode_mask
@@ -64,7 +64,7 @@ class MaskBatch:
             "masks": np.stack([crop.mask.numpy() for crop in crops]),
             "inside": np.array([crop.inside for crop in crops]),
         }
-        return cls(**copied_together(columns, device))
+        return cls(**copy_arrays_to_device(columns, device))
 
     def normalized_images(
         self, mean: tuple[float, float, float], std: tuple[float, float, float], dtype: torch.dtype

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.core.parallel_map import in_order
+from harness.core.parallel_map import map_in_order
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import ViewParams
 from harness.data.loading.batch import (
@@ -44,7 +44,7 @@ class TorchReader:
                 pixels = allocate_crops(request, size)
                 yield from ((request, row, pixels) for row in range(len(request.positions)))
 
-        for request, row, pixels in in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
+        for request, row, pixels in map_in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
             if row == len(request.positions) - 1:
                 yield assemble_batch(self.beton, request, pixels)
 

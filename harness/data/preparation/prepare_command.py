@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness.core.errors import ConfigError, DataError
-from harness.core.limited_process import ROOM, run_limited
-from harness.core.parallel_map import cores
+from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
+from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.prepare import add_image_list, prepare_dataset, prepare_own_dataset
@@ -63,12 +63,16 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
         _prepare_with_progress(name, options, directory, say)
     else:
         images = MAX_IMAGES if options.own else dataset_facts(name).images("train+valid+test")
-        memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * cores() + BYTES_PER_IMAGE * images
-        run_limited(_prepare_with_progress, name, options, directory, say, room=memory_bytes, files=files)
+        memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
+        run_with_memory_limit(
+            _prepare_with_progress, name, options, directory, say, limit_bytes=memory_bytes, files=files
+        )
         find_own(directory)
     for title, file in options.lists:
-        memory_bytes = ROOM + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
-        run_limited(_add_list_in_child, name, directory, title, file, say, room=memory_bytes, files=file)
+        memory_bytes = BASE_LIMIT_BYTES + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
+        run_with_memory_limit(
+            _add_list_in_child, name, directory, title, file, say, limit_bytes=memory_bytes, files=file
+        )
     return 0
 
 

@@ -21,7 +21,7 @@ from contextlib import closing
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO
 
-from harness.core.atomic_write import left_behind, passing
+from harness.core.atomic_write import stale_temporary_files, temporary_path
 from harness.core.errors import DataError
 
 # These errors mean that an archive is damaged. zipfile raises RuntimeError if a file in the archive is encrypted, or
@@ -64,9 +64,11 @@ def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: st
 
 
 def _unpack(archive: Path, target: Path, folder: str) -> None:
-    partial = passing(archive)
+    partial = temporary_path(archive)
     try:
-        for abandoned in left_behind(archive.parent):  # killed processes may have left many gigabytes of unpacked files
+        for abandoned in stale_temporary_files(
+            archive.parent
+        ):  # killed processes may have left many gigabytes of unpacked files
             shutil.rmtree(abandoned, ignore_errors=True)
         partial.mkdir()
         _extract(archive, partial)

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
-from harness.core.restricted_pickle import ARRAYS, PickleError, RefusedError, read_pickle
+from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, Numbers, dataset_root
 from harness.data.raw_files.images import ALLOWED_FORMATS
@@ -126,10 +126,10 @@ def _read_batch(folder: DatasetFolder, file: str, key: str) -> tuple[Numbers, ND
 def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     path = folder.root / file
     try:
-        content = read_pickle(path, ARRAYS)
+        content = read_pickle(path, NUMPY_SUBSTITUTES)
     except FileNotFoundError as error:
         raise folder.error(f"{path} is missing") from error
-    except RefusedError as error:
+    except ForbiddenPickleError as error:
         raise folder.error(f"{path} cannot be read (it {error}, which no array needs)") from error
     except (PickleError, OSError) as error:
         raise folder.error(f"{path} cannot be read (it {error})") from error

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from harness.core.errors import DataError
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS, STAND_IN, Facts
 
 OWN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
@@ -34,7 +34,7 @@ def dataset_facts(name: str) -> Facts:
     """Return a dataset's properties, such as its number of classes; raise DataError if the dataset does not exist."""
     if name not in DATASETS:
         remedy = "`harness prepare` lists them, and --imagefolder or --parquet adds your own"
-        raise DataError(f"{unknown(name, DATASETS, 'dataset')} ({remedy})")
+        raise DataError(f"{unknown_name_message(name, DATASETS, 'dataset')} ({remedy})")
     return DATASETS[name]
 
 

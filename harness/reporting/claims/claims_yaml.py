@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 
 from harness.config.table_file import read_as
 from harness.config.yaml_document import Document, read_yaml
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim
 from harness.reporting.claims.comparisons import COMPARISON_FIELDS, IsFalling, comparison_terms
@@ -39,7 +39,7 @@ def read_claims() -> tuple[Claim, ...]:
             raise document.error(f"{where}.at_least", f"must be between 1 and {len(claim.each)}, the length of each")
         for _, metric in claim.instances:
             if not any(fnmatchcase(name, metric) for name in METRICS):
-                raise document.error(f"{where}.metric", unknown(metric, METRICS, "metric"))
+                raise document.error(f"{where}.metric", unknown_name_message(metric, METRICS, "metric"))
     return claims
 
 

@@ -10,8 +10,8 @@ from statistics import fmean
 from harness.config.expanded_table import Expansion
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
-from harness.tracking.metric_log import Point
-from harness.tracking.record import FINISHED
+from harness.tracking.metric_log import MetricPoint
+from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
 SeedCurve = tuple[tuple[float, float], ...]  # pairs of epoch and value, sorted by epoch
@@ -43,7 +43,7 @@ class LearningCurve:
 
     @property
     def finished(self) -> bool:
-        return bool(self.states) and all(state in FINISHED for state in self.states.values())
+        return bool(self.states) and all(state in FINISHED_STATES for state in self.states.values())
 
     def epoch_summaries(self) -> list[EpochSummary]:
         """Return the mean and range at all epochs for which every seed has a value.
@@ -76,7 +76,7 @@ class CurveReader:
     def __init__(self, results: Results, expansions: Iterable[Expansion]) -> None:
         self._results = results
         self._expansions = {expansion.table: expansion for expansion in expansions}
-        self._read: dict[str, list[Point]] = {}
+        self._read: dict[str, list[MetricPoint]] = {}
 
     def curve(self, table: str, cell: str, metric: str) -> LearningCurve:
         """Return the learning curve of a cell for a metric such as `pretrain.loss`.

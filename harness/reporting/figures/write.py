@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from harness.config.yaml_document import Document
-from harness.core.atomic_write import write_whole
-from harness.core.from_dict import unknown
+from harness.core.atomic_write import write_atomically
+from harness.core.from_dict import unknown_name_message
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.csv import render_figure_csv
 from harness.reporting.figures.learning_curves import CurveReader
@@ -35,14 +35,16 @@ def write_figure(figure: str, tables: Mapping[str, Table], curves: CurveReader, 
     contents = {**render_paper_figure(figure_data), "csv": render_figure_csv(figure_data).encode()}
     written = {folder / f"figure{figure}.{suffix}": content for suffix, content in contents.items()}
     for path, content in written.items():
-        write_whole(path, content)
+        write_atomically(path, content)
     return list(written)
 
 
 def _check_references(figure: FigureLayout, document: Document, tables: Mapping[str, Table]) -> None:
     for reference in figure.cell_references():
         if reference.table not in tables:
-            raise document.error(reference.key, unknown(reference.table, tables, "table"))
+            raise document.error(reference.key, unknown_name_message(reference.table, tables, "table"))
         cells = [cell for row in tables[reference.table].layout.rows for cell in cells_by_group(row).values()]
         if reference.cell not in cells:
-            raise document.error(reference.key, unknown(reference.cell, cells, f"cell of table {reference.table}"))
+            raise document.error(
+                reference.key, unknown_name_message(reference.cell, cells, f"cell of table {reference.table}")
+            )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.config.table_file import paper_order, read_as
 from harness.config.yaml_document import Document, read_yaml
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout
 from harness.specs.metrics import METRICS
@@ -36,5 +36,5 @@ def read_figure_layout(figure: str) -> tuple[FigureLayout, Document]:
         raise document.error("panels", f"at most {MAX_MARKERS} labels in {MAX_COLOURS} colours can be told apart")
     for reference in layout.cell_references():
         if reference.metric is not None and reference.metric not in METRICS:
-            raise document.error(reference.key, unknown(reference.metric, METRICS, "metric"))
+            raise document.error(reference.key, unknown_name_message(reference.metric, METRICS, "metric"))
     return layout, document

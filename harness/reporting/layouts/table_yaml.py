@@ -8,7 +8,7 @@ from typing import Any, get_type_hints
 
 from harness.config.table_file import paper_order, read_as
 from harness.config.yaml_document import Document, read_yaml
-from harness.core.from_dict import unknown
+from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.reporting.layouts.table_layout import NO_GROUP, Row, TableLayout, cells_by_group
@@ -128,4 +128,4 @@ def _is_field(cls: Any, dotted: str) -> bool:
 
 def _check_known(name: str, known: Collection[str], what: str, document: Document, key: str) -> None:
     if name not in known:
-        raise document.error(key, unknown(name, known, what))
+        raise document.error(key, unknown_name_message(name, known, what))

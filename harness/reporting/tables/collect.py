@@ -9,7 +9,7 @@ from harness.config.expanded_table import Expansion, Member
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
 # the prefix of all metrics that the pretraining itself reports, such as alignment
 PRETRAIN_METRIC_PREFIX = "pretrain."
@@ -22,11 +22,11 @@ class SeedResult:
     seed: int
     subject_key: str
     evaluation_key: str
-    subject: Stored | None
-    evaluation: Stored | None
+    subject: TrackedRun | None
+    evaluation: TrackedRun | None
     classes: int
     # the evaluations from which the best is selected; empty if there is only one evaluation
-    candidates: tuple[Stored | None, ...] = ()
+    candidates: tuple[TrackedRun | None, ...] = ()
 
     @property
     def state(self) -> str:
@@ -70,7 +70,7 @@ def collect_results(expansion: Expansion, results: Results) -> dict[str, list[Se
     return cells
 
 
-def _seed_result(member: Member, stored: Mapping[str, Stored]) -> SeedResult:
+def _seed_result(member: Member, stored: Mapping[str, TrackedRun]) -> SeedResult:
     return SeedResult(
         member.seed,
         member.subject_key,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from harness.core.atomic_write import write_whole
+from harness.core.atomic_write import write_atomically
 from harness.reporting.tables.csv import render_agreement_csv, render_csv
 from harness.reporting.tables.latex import render_latex
 from harness.reporting.tables.markdown import render_markdown
@@ -22,12 +22,12 @@ def write_table(table: Table, folder: Path) -> list[Path]:
     written = []
     agreement = folder / f"{table.layout.name}.agreement.csv"
     if table.agreements or any(table.claim_counts):
-        write_whole(agreement, render_agreement_csv(table).encode())
+        write_atomically(agreement, render_agreement_csv(table).encode())
         written.append(agreement)
     else:
         agreement.unlink(missing_ok=True)
     for suffix, render in RENDERERS.items():
         path = folder / f"{table.layout.name}.{suffix}"
-        write_whole(path, render(table).encode())
+        write_atomically(path, render(table).encode())
         written.append(path)
     return written

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from scipy.stats import chisquare
 
 from harness.config.views import read_views
-from harness.core.from_dict import structure
+from harness.core.from_dict import from_dict
 from harness.core.paths import project_root
 from harness.data.augmentation import randaugment
 from harness.data.augmentation.random_params import (
@@ -120,7 +120,7 @@ TABLE_17 = {
 def named_views(name: str) -> Views:
     """Return the views defined by a file in experiments/views."""
     data = read_views(name).data
-    views = structure(Views, data)
+    views = from_dict(Views, data)
     assert isinstance(views, Views)
     return views
 

@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.core.processes import process_space
+from harness.core.processes import pid_namespace_id
 from harness.data.raw_files import archives
 from harness.data.raw_files.archives import find_or_unpack
 
@@ -57,7 +57,7 @@ def test_files_of_a_killed_process_are_removed(tmp_path: Path) -> None:
     """Check that the incomplete files of a killed process are deleted, because they could fill the disk."""
     with subprocess.Popen(["true"]) as killed:
         pass
-    abandoned = tmp_path / f".set.tar.{process_space()}.{killed.pid}"
+    abandoned = tmp_path / f".set.tar.{pid_namespace_id()}.{killed.pid}"
     (abandoned / "set").mkdir(parents=True)
     _pack(tmp_path / "set.tar", CONTENT)
     find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)

@@ -27,7 +27,7 @@ from harness.specs.finetune import Finetune
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import NETWORK, Runs
+from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
 from tests.support.ranks import on_two_ranks
@@ -51,7 +51,7 @@ def several(tmp_path_factory: pytest.TempPathFactory) -> Path:
 class Cell(NamedTuple):
     """A folder with finished fine-tunings, and the key of the run that selects the best of them."""
 
-    runs: Runs
+    runs: RunsFolder
     choice: str
 
     def choose(self, data: Path, **changes: Any) -> Record:
@@ -62,7 +62,8 @@ class Cell(NamedTuple):
     def curve(self) -> list[tuple[int, dict[str, float]]]:
         """Return the metrics that the retraining reported, by step."""
         return [
-            (point.step, point.metrics) for point in MetricLog(self.runs.folder(self.choice) / "spool.jsonl").read()
+            (point.step, point.metrics)
+            for point in MetricLog(self.runs.attempt_folder(self.choice) / "spool.jsonl").read()
         ]
 
 
@@ -99,7 +100,7 @@ def candidates(dataset: str, subject: str) -> tuple[Finetune, ...]:
 
 def prepared(folder: Path, data: Path, dataset: str) -> Cell:
     """Fine-tune on a dataset with several settings, and write the spec of the run that selects the best of them."""
-    runs = Runs(folder)
+    runs = RunsFolder(folder)
     subject = write_spec(runs, SUBJECT)
     tried = candidates(dataset, subject)
     place = RunContext(runs=str(runs.path), data=str(data), commit="test")
@@ -130,7 +131,7 @@ def cell(ready: dict[str, Cell], tmp_path: Path) -> Callable[[str], Cell]:
     def copy(dataset: str = "digits") -> Cell:
         attempt = len(list(tmp_path.iterdir()))
         shutil.copytree(ready[dataset].runs.path, tmp_path / f"{dataset}{attempt}")
-        return Cell(Runs(tmp_path / f"{dataset}{attempt}"), ready[dataset].choice)
+        return Cell(RunsFolder(tmp_path / f"{dataset}{attempt}"), ready[dataset].choice)
 
     return copy
 
@@ -182,8 +183,8 @@ def test_candidates_keep_only_their_records(cell: Callable[[], Cell], several: P
     here.choose(several)
     spec = read_spec(here.runs, here.choice)
     for key in (*spec.candidates, here.choice):  # type: ignore[union-attr]  # spec is a Choice
-        assert not (here.runs.folder(key) / NETWORK).exists()
-        assert not (here.runs.folder(key) / "checkpoints").exists()
+        assert not (here.runs.attempt_folder(key) / NETWORK_FILE).exists()
+        assert not (here.runs.attempt_folder(key) / "checkpoints").exists()
 
 
 def test_the_record_names_each_candidate(cell: Callable[[], Cell], several: Path) -> None:
@@ -223,7 +224,7 @@ def whole(ready: dict[str, Cell], several: Path, tmp_path_factory: pytest.TempPa
     """Return the fine-tunings on digits, the best of which was selected, retrained and tested without interruption."""
     folder = tmp_path_factory.mktemp("whole") / "digits"
     shutil.copytree(ready["digits"].runs.path, folder)
-    made = Cell(Runs(folder), ready["digits"].choice)
+    made = Cell(RunsFolder(folder), ready["digits"].choice)
     made.choose(several)
     return made
 
@@ -239,9 +240,9 @@ def test_a_killed_choice_gives_the_same_results(
         with pytest.raises(Killed):
             cut.choose(several)
     assert getattr(cut.runs.read(cut.choice), "state", None) == "running"
-    chosen = (cut.runs.folder(cut.choice) / "selection.json").read_bytes()
+    chosen = (cut.runs.attempt_folder(cut.choice) / "selection.json").read_bytes()
     record = cut.choose(several)
-    assert (cut.runs.folder(cut.choice) / "selection.json").read_bytes() == chosen
+    assert (cut.runs.attempt_folder(cut.choice) / "selection.json").read_bytes() == chosen
     assert record.results == getattr(whole.runs.read(whole.choice), "results", None)
     assert cut.curve() == whole.curve()
     assert [step for step, _ in cut.curve()] == list(range(1, STEPS + 1))

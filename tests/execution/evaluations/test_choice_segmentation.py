@@ -21,7 +21,7 @@ from harness.specs.evaluation_data import SceneData
 from harness.specs.segmentation import Segmentation
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import NETWORK, Runs
+from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
 
@@ -38,14 +38,14 @@ def masks(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def place(runs: Runs, data: Path) -> RunContext:
+def place(runs: RunsFolder, data: Path) -> RunContext:
     return RunContext(runs=str(runs.path), data=str(data), commit="test", checkpoint_seconds=0.0)
 
 
 @pytest.fixture(scope="module")
 def ready(masks: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
     """Return a folder with finished segmentations, and the key of the run that selects the best of them."""
-    runs = Runs(tmp_path_factory.mktemp("ready"))
+    runs = RunsFolder(tmp_path_factory.mktemp("ready"))
     subject = write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
     data = SceneData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity())
     first = Segmentation(
@@ -78,13 +78,13 @@ def ready(masks: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, 
 
 
 @pytest.fixture
-def runs(ready: tuple[Path, str], tmp_path: Path) -> Runs:
+def runs(ready: tuple[Path, str], tmp_path: Path) -> RunsFolder:
     """Return a copy of the finished segmentations, so that each test can select the best of them."""
     shutil.copytree(ready[0], tmp_path / "runs")
-    return Runs(tmp_path / "runs")
+    return RunsFolder(tmp_path / "runs")
 
 
-def plainly(runs: Runs, masks: Path, key: str) -> dict[str, float]:
+def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
     """Train a candidate on train and validation data in a simple loop, and return its test results."""
     best = read_spec(runs, key)
     assert isinstance(best, Segmentation)
@@ -97,7 +97,7 @@ def plainly(runs: Runs, masks: Path, key: str) -> dict[str, float]:
     return task.scores("test")
 
 
-def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: Runs, masks: Path) -> None:
+def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: RunsFolder, masks: Path) -> None:
     """Check that the candidate with the best held-out mean IoU is retrained on train+valid and tested (Table 4a)."""
     record = execute(ready[1], place(runs, masks))
     spec = read_spec(runs, ready[1])
@@ -115,12 +115,12 @@ def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], run
     assert set(found) == {"miou"}
     assert record.cost["updates"] == STEPS
     for key in (*spec.candidates, ready[1]):
-        assert not (runs.folder(key) / NETWORK).exists()
+        assert not (runs.attempt_folder(key) / NETWORK_FILE).exists()
 
 
 @pytest.mark.parametrize("where", [2, "test"])
 def test_a_killed_choice_gives_the_same_results(
-    ready: tuple[Path, str], runs: Runs, masks: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
+    ready: tuple[Path, str], runs: RunsFolder, masks: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run killed while it retrains or tests the best segmentation resumes with the same selection."""
     made = SegmentationTraining.update
@@ -142,7 +142,7 @@ def test_a_killed_choice_gives_the_same_results(
             patch.setattr(SegmentationTraining, "scores", scores)
         with pytest.raises(KeyboardInterrupt):
             chosen()
-    assert (runs.folder(ready[1]) / "selection.json").exists()
+    assert (runs.attempt_folder(ready[1]) / "selection.json").exists()
     record = chosen()
     spec = read_spec(runs, ready[1])
     assert isinstance(spec, Choice)

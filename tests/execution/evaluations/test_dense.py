@@ -24,7 +24,7 @@ from harness.specs.run_key import run_key
 from harness.specs.segmentation import Segmentation
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 pytestmark = pytest.mark.timeout(180)
@@ -32,7 +32,7 @@ SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="bat
 SMALL = {"subject": run_key(SUBJECT), "steps": 3, "batch": 2}
 
 
-def ended(runs: Runs, place: RunContext, data: Path, spec: Detection | Depth | Segmentation) -> Record:
+def ended(runs: RunsFolder, place: RunContext, data: Path, spec: Detection | Depth | Segmentation) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     prepare_dataset(spec.data.dataset, data, lambda _: None)
     write_spec(runs, SUBJECT)
@@ -46,9 +46,9 @@ def printed(table: str, cell: str) -> set[str]:
     return set(layout.group_metrics(group))
 
 
-def check_tested_once(runs: Runs, record: Record, spec: Detection | Depth) -> None:
+def check_tested_once(runs: RunsFolder, record: Record, spec: Detection | Depth) -> None:
     """Check that a run compared no alternative settings, made all updates, and left no checkpoint."""
-    folder = runs.folder(record.key)
+    folder = runs.attempt_folder(record.key)
     assert (record.state, record.kind, record.cost["updates"]) == ("done", spec.kind, 3)
     assert record.selection == json.loads((folder / "selection.json").read_text())
     assert record.selection["chosen"] == "as printed"
@@ -56,7 +56,7 @@ def check_tested_once(runs: Runs, record: Record, spec: Detection | Depth) -> No
 
 
 @pytest.mark.slow
-def test_a_detection_reports_the_metric_of_table_4a(runs: Runs, place: RunContext, data: Path) -> None:
+def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a detection run uses the test images once, and reports the metric that Table 4a prints."""
     spec = expand("4a", "laptop", 1, "byol_detection").members[0].evaluation
     assert isinstance(spec, Detection)
@@ -67,7 +67,7 @@ def test_a_detection_reports_the_metric_of_table_4a(runs: Runs, place: RunContex
     assert 0 <= record.results["detection.ap50"] <= 100
 
 
-def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: Runs, place: RunContext, data: Path) -> None:
+def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that depth estimation uses the test images once, and reports the five metrics that Table 4b prints."""
     spec = expand("4b", "laptop", 1, "byol").members[0].evaluation
     assert isinstance(spec, Depth)
@@ -77,7 +77,7 @@ def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: Runs, place: R
     assert set(record.results) == printed("4b", "byol")
 
 
-def test_a_diverged_segmentation_does_not_delay_the_choice(runs: Runs, place: RunContext, data: Path) -> None:
+def test_a_diverged_segmentation_does_not_delay_the_choice(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a segmentation that diverges counts as ended, so that the best of the others can be selected."""
     member = expand("4a", "laptop", 1, "byol_segmentation").members[0]
     one = member.candidates[0]
@@ -90,7 +90,7 @@ def test_a_diverged_segmentation_does_not_delay_the_choice(runs: Runs, place: Ru
     assert member.evaluation.needs == tuple(run_key(candidate) for candidate in member.candidates)
 
 
-def test_candidates_are_planned_before_their_choices(runs: Runs) -> None:
+def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
     """Check that the best segmentation is selected right after its candidates, and check the numbers of updates."""
     plan = make_plan(
         [expand("4a", "laptop", 1), expand("4b", "laptop", 1)], runs, MachineSpeeds(find_machine("cpu", "here"))

@@ -14,7 +14,7 @@ from harness.planning.machines import find_machine
 from harness.planning.memory_model import peak_gpu_bytes
 from harness.specs.knn import Knn
 from harness.specs.pretraining import Pretrain
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 TABLE = """
@@ -45,7 +45,7 @@ def test_the_cost_at_the_papers_scale() -> None:
     assert bank < peak_gpu_bytes(member.evaluation, member.specs, 1) < 16e9
 
 
-def test_the_record_of_an_untrained_encoder(runs: Runs, data: Path) -> None:
+def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> None:
     """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
     (member,) = expand("neighbours", "laptop", cell="random").members
     assert isinstance(member.evaluation, Knn)

@@ -28,10 +28,10 @@ from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
-from harness.tracking.attempt import begin
+from harness.tracking.attempt import begin_attempt
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.ranks import on_two_ranks
 from tests.support.runs.task_checks import same
@@ -54,12 +54,12 @@ def clipped(plain: Linear) -> Linear:
 
 
 @pytest.fixture
-def alone(runs: Runs, place: RunContext) -> Callable[[Linear], Record]:
+def alone(runs: RunsFolder, place: RunContext) -> Callable[[Linear], Record]:
     """Return a function that executes an evaluation by itself, in a separate folder of runs."""
 
     def run(spec: Linear) -> Record:
         elsewhere = replace(place, runs=str(runs.path.with_name("alone")))
-        return execute(put(Runs(runs.path.with_name("alone")), spec), elsewhere)
+        return execute(put(RunsFolder(runs.path.with_name("alone")), spec), elsewhere)
 
     return run
 
@@ -78,7 +78,7 @@ def images(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return seen
 
 
-def put(runs: Runs, spec: Linear) -> str:
+def put(runs: RunsFolder, spec: Linear) -> str:
     """Write the specs of an evaluation and of its encoder where a worker looks for them; return its run key."""
     write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0))
     return write_spec(runs, spec)
@@ -98,29 +98,34 @@ def told(record: Record) -> dict[str, Any]:
     }
 
 
-def spooled(runs: Runs, key: str) -> list[tuple[int, dict[str, float]]]:
-    return [(point.step, point.metrics) for point in MetricLog(runs.folder(key) / "spool.jsonl").read()]
+def spooled(runs: RunsFolder, key: str) -> list[tuple[int, dict[str, float]]]:
+    return [(point.step, point.metrics) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()]
 
 
-def layers(runs: Runs, key: str) -> Any:
+def layers(runs: RunsFolder, key: str) -> Any:
     """Return the contents of a run's last checkpoint."""
-    return torch.load(max((runs.folder(key) / "checkpoints").iterdir()), weights_only=True)
+    return torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()), weights_only=True)
 
 
-def check(runs: Runs, spec: Linear, alone: Callable[[Linear], Record | None]) -> None:
+def check(runs: RunsFolder, spec: Linear, alone: Callable[[Linear], Record | None]) -> None:
     """Check that a run has the same results, metrics and weights as a separate, uninterrupted run of the same spec."""
     expected, found = alone(spec), runs.read(run_key(spec))
-    other = Runs(runs.path.with_name("alone"))
+    other = RunsFolder(runs.path.with_name("alone"))
     assert found is not None
     assert expected is not None
     assert told(found) == told(expected)
     assert spooled(runs, found.key) == spooled(other, found.key)
     assert same(layers(runs, found.key), layers(other, found.key))
-    assert not list(runs.folder(found.key).glob("*lease*")), "the lease must be released"
+    assert not list(runs.attempt_folder(found.key).glob("*lease*")), "the lease must be released"
 
 
 def test_two_evaluations_together_equal_separate_runs(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], images: list[int]
+    runs: RunsFolder,
+    place: RunContext,
+    plain: Linear,
+    clipped: Linear,
+    alone: Callable[[Linear], Record],
+    images: list[int],
 ) -> None:
     """Check that two evaluations trained together give the results of separate runs, with fewer encoder calls."""
     first, second = put(runs, plain), put(runs, clipped)
@@ -135,19 +140,21 @@ def test_two_evaluations_together_equal_separate_runs(
     assert execute(second, place) == runs.read(second), "a finished evaluation must not be repeated"
 
 
-def test_each_evaluation_records_its_own_choice(runs: Runs, place: RunContext, plain: Linear, clipped: Linear) -> None:
+def test_each_evaluation_records_its_own_choice(
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear
+) -> None:
     """Check that each of two jointly trained evaluations chooses only among the learning rates of its own spec."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     execute(keys[0], place, keys[1:])
     for key, spec in zip(keys, (plain, clipped), strict=True):
         record = runs.read(key)
         assert record is not None
-        assert record.selection == json.loads((runs.folder(key) / "selection.json").read_text())
+        assert record.selection == json.loads((runs.attempt_folder(key) / "selection.json").read_text())
         assert record.selection["candidates"] == [f"learning_rate={rate}" for rate in spec.learning_rates]
 
 
 def test_the_shared_encoder_is_compiled_once(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the shared encoder is compiled once, because each copy would cost memory and minutes."""
     compiled: list[ResNet] = []
@@ -174,10 +181,10 @@ def rank_main(_rank: int, place: RunContext, specs: list[Linear]) -> None:
 
 
 @pytest.mark.slow
-def test_three_evaluations_on_two_ranks(runs: Runs, place: RunContext, plain: Linear, clipped: Linear) -> None:
+def test_three_evaluations_on_two_ranks(runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear) -> None:
     """Check that three evaluations on two ranks, one of which diverges, give the results of separate runs."""
     specs = [plain, replace(plain, learning_rates=(1e38,)), clipped]
-    other = Runs(runs.path.with_name("alone"))
+    other = RunsFolder(runs.path.with_name("alone"))
     for spec in specs:
         put(runs, spec)
         put(other, spec)
@@ -190,7 +197,7 @@ def test_three_evaluations_on_two_ranks(runs: Runs, place: RunContext, plain: Li
 
 @pytest.mark.parametrize("leads", [True, False], ids=["the first one", "its companion"])
 def test_a_diverged_evaluation_does_not_affect_the_other(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], leads: bool
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], leads: bool
 ) -> None:
     """Check that if one of two jointly trained evaluations diverges, the other gives the results of a separate run."""
     wild = replace(plain, learning_rates=(1e38, 2e38))
@@ -205,7 +212,7 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
 
 
 def test_the_pass_ends_if_all_evaluations_diverge(
-    runs: Runs, place: RunContext, plain: Linear, images: list[int]
+    runs: RunsFolder, place: RunContext, plain: Linear, images: list[int]
 ) -> None:
     """Check that no more images are encoded after all evaluations have diverged."""
     wild = [replace(plain, learning_rates=(1e38,), logit_penalty=penalty) for penalty in (0.0, 0.1)]
@@ -221,7 +228,7 @@ class Killed(BaseException):
 
 @pytest.fixture
 def interrupted(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
 ) -> list[str]:
     """Return the keys of two evaluations that were killed together in the middle of training."""
     keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.update
@@ -240,7 +247,7 @@ def interrupted(
 
 @pytest.mark.parametrize("leader", [0, 1])
 def test_evaluations_that_were_killed_together_resume_together(
-    runs: Runs, place: RunContext, interrupted: list[str], alone: Callable[[Linear], Record], images: list[int],
+    runs: RunsFolder, place: RunContext, interrupted: list[str], alone: Callable[[Linear], Record], images: list[int],
     plain: Linear, clipped: Linear, leader: int,
 ) -> None:  # fmt: skip
     """Check that two evaluations killed together resume together, and share one encoding of each remaining image."""
@@ -253,7 +260,7 @@ def test_evaluations_that_were_killed_together_resume_together(
 
 
 def test_each_interrupted_evaluation_can_resume_alone(
-    runs: Runs,
+    runs: RunsFolder,
     place: RunContext,
     interrupted: list[str],
     alone: Callable[[Linear], Record],
@@ -268,7 +275,7 @@ def test_each_interrupted_evaluation_can_resume_alone(
 
 
 def test_an_evaluation_killed_before_its_record_was_written(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], images: list[int],
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], images: list[int],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # fmt: skip
     """Check that an evaluation killed before its record was written is scored from its last checkpoint."""
@@ -292,11 +299,11 @@ def test_an_evaluation_killed_before_its_record_was_written(
 
 
 def test_an_error_in_scoring_fails_one_evaluation_only(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear
 ) -> None:
     """Check that if scoring one of two jointly trained evaluations fails, the other evaluation still finishes."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    Seal(runs.folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
+    Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
     with pytest.raises(RuntimeError, match="among other candidates"):
         execute(keys[0], place, keys[1:])
     records = [runs.read(key) for key in keys]
@@ -306,7 +313,7 @@ def test_an_error_in_scoring_fails_one_evaluation_only(
 
 
 def test_an_error_in_the_shared_pass_is_recorded_for_all(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that an error in the joint training of two evaluations is in both records, and that a retry trains both."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
@@ -318,21 +325,21 @@ def test_an_error_in_the_shared_pass_is_recorded_for_all(
         record = runs.read(key)
         assert record is not None
         assert (record.state, record.error) == ("failed", "FileNotFoundError: no encoder")
-        assert "load_encoder" in (runs.folder(key) / "traceback.txt").read_text()
+        assert "load_encoder" in (runs.attempt_folder(key) / "traceback.txt").read_text()
     execute(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "done"]
 
 
-def in_other_hands(runs: Runs, key: str, place: RunContext) -> None:
+def in_other_hands(runs: RunsFolder, key: str, place: RunContext) -> None:
     facts = {"kind": "linear", "spec": {}, "commit": "other", "environment": {}, "started_unix_s": 0.0}
-    begin(runs, key, lambda _: Record(key=key, state="running", **facts))
+    begin_attempt(runs, key, lambda _: Record(key=key, state="running", **facts))
 
 
-def done(runs: Runs, key: str, place: RunContext) -> None:
+def done(runs: RunsFolder, key: str, place: RunContext) -> None:
     execute(key, place)
 
 
-def further(runs: Runs, key: str, place: RunContext) -> None:
+def further(runs: RunsFolder, key: str, place: RunContext) -> None:
     """Execute a run, then set its record back to `running`, as if it was killed before it wrote its final record."""
     execute(key, place)
     record = runs.read(key)
@@ -340,25 +347,29 @@ def further(runs: Runs, key: str, place: RunContext) -> None:
     runs.write(replace(record, state="running"))
 
 
-def damaged(runs: Runs, key: str, place: RunContext) -> None:
-    (runs.folder(key) / "record.json").write_text("{")
+def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
+    (runs.attempt_folder(key) / "record.json").write_text("{")
 
 
 @pytest.mark.parametrize("state", [in_other_hands, done, further, damaged])
 def test_which_companions_are_left_alone(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, state: Callable[[Runs, str, RunContext], None]
+    runs: RunsFolder,
+    place: RunContext,
+    plain: Linear,
+    clipped: Linear,
+    state: Callable[[RunsFolder, str, RunContext], None],
 ) -> None:
     """Check that evaluations are trained separately if one is finished, damaged, further ahead or already running."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     state(runs, keys[1], place)
-    files = {path: path.read_bytes() for path in runs.base(keys[1]).rglob("*") if path.is_file()}
+    files = {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()}
     record = execute(keys[0], place, keys[1:])
     assert record.state == "done"
     assert "companions_worker_s" not in record.cost
-    assert {path: path.read_bytes() for path in runs.base(keys[1]).rglob("*") if path.is_file()} == files
+    assert {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()} == files
 
 
-def test_an_evaluation_with_other_views_is_left_alone(runs: Runs, place: RunContext, plain: Linear) -> None:
+def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: RunContext, plain: Linear) -> None:
     """Check that evaluations with different views are not trained together, even if the caller requests it."""
     keys = [put(runs, spec) for spec in (plain, replace(plain, data=replace(plain.data, flip=0.25)))]
     assert execute(keys[0], place, keys[1:]).state == "done"
@@ -366,20 +377,20 @@ def test_an_evaluation_with_other_views_is_left_alone(runs: Runs, place: RunCont
 
 
 def test_a_retired_companion_starts_from_scratch(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record]
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record]
 ) -> None:
     """Check that a run removed by `harness retire` keeps its old files when it is trained again with another run."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     before = execute(keys[1], place)
     runs.write(replace(before, state="retired", error="a mistake"))
     execute(keys[0], place, keys[1:])
-    assert runs.folder(keys[1]).name == "attempt-2"
+    assert runs.attempt_folder(keys[1]).name == "attempt-2"
     for spec in (plain, clipped):
         check(runs, spec, alone)
 
 
 def test_the_time_of_a_shared_pass_is_divided(
-    runs: Runs, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that two jointly trained runs divide the elapsed time, and that each also records the other's share."""
     looks = itertools.count()  # a clock that advances by one second at each reading

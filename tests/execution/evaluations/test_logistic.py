@@ -27,7 +27,7 @@ from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import FEATURES, Runs
+from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import spec_of
@@ -41,18 +41,18 @@ def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: in
     return spec_of(dataset, DATASETS[dataset], subject, Strengths(count=count, low=1e-1, high=1e3))
 
 
-def ended(runs: Runs, place: RunContext, spec: Logistic) -> Record:
+def ended(runs: RunsFolder, place: RunContext, spec: Logistic) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     write_spec(runs, SUBJECT)
     return execute(write_spec(runs, spec), place)
 
 
-def test_the_record_of_a_logistic_evaluation(runs: Runs, place: RunContext) -> None:
+def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext) -> None:
     """Check the results, selection, cost and progress of a logistic regression, and the metrics of each of its fits."""
     record = ended(runs, place, logistic())
     assert (record.state, record.kind, record.notes) == ("done", "logistic", ())
     assert 50 < record.results["transfer.top1"] < record.results["transfer.top5"] <= 100
-    folder = runs.folder(record.key)
+    folder = runs.attempt_folder(record.key)
     assert record.selection == json.loads((folder / "selection.json").read_text())
     assert record.selection["chosen"] in ("lambda=0.1", "lambda=10", "lambda=1000")
     assert record.cost["updates"] == 4
@@ -64,7 +64,7 @@ def test_the_record_of_a_logistic_evaluation(runs: Runs, place: RunContext) -> N
     assert (progress["done"], progress["total"]) == (4, 4)
 
 
-def test_voc_2007_is_scored_by_mean_average_precision(runs: Runs, place: RunContext, data: Path) -> None:
+def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that on VOC 2007, hyperparameters and test results are scored by mean average precision, as in Table 3."""
     prepare_dataset("voc2007-stand-in", data, lambda _: None)
     record = ended(runs, place, logistic("voc2007-stand-in"))
@@ -74,22 +74,22 @@ def test_voc_2007_is_scored_by_mean_average_precision(runs: Runs, place: RunCont
     assert 0 < record.results["transfer.map11"] <= 100
 
 
-def test_evaluations_of_an_encoder_share_its_features(runs: Runs, place: RunContext) -> None:
+def test_evaluations_of_an_encoder_share_its_features(runs: RunsFolder, place: RunContext) -> None:
     """Check that features are cached in the encoder's folder and reused by another evaluation of the same images."""
     first = ended(runs, place, logistic())
-    files = sorted((runs.folder(run_key(SUBJECT)) / FEATURES).iterdir())
+    files = sorted((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir())
     assert [file.name.rsplit("-", 1)[0] for file in files] == ["digits-test", "digits-train", "digits-valid"]
     written = [file.stat().st_mtime_ns for file in files]
     second = ended(runs, place, logistic(count=5))
     assert second.key != first.key
     assert [file.stat().st_mtime_ns for file in files] == written
-    assert sorted((runs.folder(run_key(SUBJECT)) / FEATURES).iterdir()) == files
+    assert sorted((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir()) == files
 
 
-def test_damaged_features_are_computed_again(runs: Runs, place: RunContext) -> None:
+def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext) -> None:
     """Check that damaged cached features are computed again, with the same result and a note in the run's record."""
     first = ended(runs, place, logistic())
-    (train,) = (runs.folder(run_key(SUBJECT)) / FEATURES).glob("digits-train-*")
+    (train,) = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).glob("digits-train-*")
     os.truncate(train, 1000)
     runs.write(replace(first, state="retired"))
     again = ended(runs, place, logistic())
@@ -98,12 +98,14 @@ def test_damaged_features_are_computed_again(runs: Runs, place: RunContext) -> N
     assert note.startswith(str(train))
 
 
-def test_an_encoder_with_nan_weights_has_diverged(runs: Runs, place: RunContext, tiny: tuple[Pretrain, Linear]) -> None:
+def test_an_encoder_with_nan_weights_has_diverged(
+    runs: RunsFolder, place: RunContext, tiny: tuple[Pretrain, Linear]
+) -> None:
     """Check that the evaluation of an encoder with NaN weights counts as diverged, not as failed."""
     subject = write_spec(runs, tiny[0])
     state = {name: value.contiguous() for name, value in build_encoder(tiny[0]).state_dict().items()}
     state["conv1.weight"].fill_(torch.nan)
-    save_file(state, runs.folder(subject) / "encoder.safetensors")
+    save_file(state, runs.attempt_folder(subject) / "encoder.safetensors")
     record = execute(write_spec(runs, logistic(subject=subject)), place)
     assert record.state == "diverged"
     assert "features that are not finite" in str(record.error)
@@ -111,25 +113,27 @@ def test_an_encoder_with_nan_weights_has_diverged(runs: Runs, place: RunContext,
 
 
 @pytest.mark.slow
-def test_a_killed_evaluation_resumes(runs: Runs, place: RunContext, data: Path, tmp_path: Path) -> None:
+def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: Path, tmp_path: Path) -> None:
     """Check that `harness train`, killed while it fits classifiers and started again, ends with the same results."""
     spec = logistic(count=60)
     undisturbed = ended(runs, place, spec)
     home, file = tmp_path / "home", tmp_path / "spec.json"
     file.write_text(json.dumps(plain(spec)))
-    write_spec(Runs(home / "runs"), SUBJECT)
-    begun = Runs(home / "runs")
+    write_spec(RunsFolder(home / "runs"), SUBJECT)
+    begun = RunsFolder(home / "runs")
     command = [sys.executable, "-m", "harness", "train", str(file), "--home", str(home), "--data", str(data)]
     with Child(command, stdout=subprocess.DEVNULL) as process:
-        process.until(lambda: len(MetricLog(begun.folder(undisturbed.key) / "spool.jsonl").read()) >= 3, every_s=0.002)
+        process.until(
+            lambda: len(MetricLog(begun.attempt_folder(undisturbed.key) / "spool.jsonl").read()) >= 3, every_s=0.002
+        )
         process.kill()
     assert process.returncode == -signal.SIGKILL
-    assert not (begun.folder(undisturbed.key) / "selection.json").exists()
+    assert not (begun.attempt_folder(undisturbed.key) / "selection.json").exists()
     assert getattr(begun.read(undisturbed.key), "state", None) == "running"
     assert train(file, "cpu", 1, home, data) == 0
     record = begun.read(undisturbed.key)
     assert record is not None
     assert record.results == undisturbed.results
     assert record.selection["scores"] == undisturbed.selection["scores"]
-    log = MetricLog(begun.folder(undisturbed.key) / "spool.jsonl")
+    log = MetricLog(begun.attempt_folder(undisturbed.key) / "spool.jsonl")
     assert [point.step for point in log.read()] == list(range(1, 62))

@@ -19,7 +19,7 @@ from harness.execution.run import execute
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import save_encoder
 
@@ -27,10 +27,10 @@ Tiny = tuple[Pretrain, Linear]
 
 
 @pytest.fixture
-def encoder(runs: Runs, tiny: Tiny, write: Callable[..., Record]) -> Path:
+def encoder(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record]) -> Path:
     """Pretend that the pretraining is done, and return the file of its encoder."""
     write(tiny[0], "done")
-    path = runs.folder(write_spec(runs, tiny[0])) / "encoder.safetensors"
+    path = runs.attempt_folder(write_spec(runs, tiny[0])) / "encoder.safetensors"
     save_encoder(path, build_encoder(tiny[0]))
     return path
 
@@ -44,7 +44,7 @@ def flip(path: Path, place: int) -> None:
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
-def test_a_changed_encoder_fails_its_evaluation(runs: Runs, place: RunContext, tiny: Tiny, encoder: Path) -> None:
+def test_a_changed_encoder_fails_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny, encoder: Path) -> None:
     """Check that the evaluation is recorded as failed, and not as done or diverged."""
     flip(encoder, encoder.stat().st_size // 2)
     key = write_spec(runs, tiny[1])
@@ -58,7 +58,9 @@ def test_a_changed_encoder_fails_its_evaluation(runs: Runs, place: RunContext, t
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("encoder")
-def test_each_run_of_a_process_checks_the_images(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+def test_each_run_of_a_process_checks_the_images(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path
+) -> None:
     """Check that damage is noticed although an earlier run of the same process has found the image intact."""
     file = shutil.copytree(Path(place.data) / "digits", tmp_path / "digits") / "train.beton"
     place = replace(place, data=str(tmp_path))

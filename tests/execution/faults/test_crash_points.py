@@ -30,7 +30,7 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.ranks import quick_start
 from tests.support.runs.small_pretrainings import BYOL, pretrain
@@ -87,14 +87,16 @@ class Crash:
 
 def outcome(specs: Tiny, place: RunContext) -> list[object]:
     """Execute both runs, and return their results, notes, curves and weights."""
-    runs, found = Runs(Path(place.runs)), list[object]()
+    runs, found = RunsFolder(Path(place.runs)), list[object]()
     for spec in specs:
         record = execute(write_spec(runs, spec), place)
         assert record.state == "done"
-        curve = [(point.step, point.metrics) for point in MetricLog(runs.folder(record.key) / "spool.jsonl").read()]
+        curve = [
+            (point.step, point.metrics) for point in MetricLog(runs.attempt_folder(record.key) / "spool.jsonl").read()
+        ]
         choice = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
         found += [record.results, choice, record.flags, list(record.notes), curve]
-    return [*found, (runs.folder(run_key(specs[0])) / "encoder.safetensors").read_bytes()]
+    return [*found, (runs.attempt_folder(run_key(specs[0])) / "encoder.safetensors").read_bytes()]
 
 
 def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
@@ -122,7 +124,7 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
         patch.setattr(run_observer, "EVERY_SECONDS", 0.0)  # the operations must not depend on the machine's speed
         patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
         if how == "torn":  # a torn lease names no process, so it has to expire
-            patch.setattr(lease, "TIMEOUT_SECONDS", 0.0)
+            patch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)
         undisturbed = outcome(specs, place)
         for point in itertools.count(first, stride):
             shutil.rmtree(folder)
@@ -130,7 +132,7 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
                 break
             counts["points"] += 1
             leases = folder.glob("*/attempt-*/lease.json")
-            counts["torn leases"] += sum(not lease.read_owner(path.parent) for path in leases)
+            counts["torn leases"] += sum(not lease.read_lease(path.parent) for path in leases)
             assert outcome(specs, place) == undisturbed, f"operation {point}"
     return counts
 

@@ -19,7 +19,7 @@ from harness.planning.site import check_site_writable, read_site
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import Checkpoints
 from tests.support import small_disk
@@ -43,7 +43,7 @@ def fill(folder: Path) -> None:
 @pytest.fixture(scope="module")
 def undisturbed(data: Path, tiny: Tiny, tmp_path_factory: pytest.TempPathFactory) -> Record:
     """Return the record of a run that always had enough space."""
-    runs = Runs(tmp_path_factory.mktemp("undisturbed"))
+    runs = RunsFolder(tmp_path_factory.mktemp("undisturbed"))
     return execute(write_spec(runs, tiny[0]), RunContext(runs=str(runs.path), data=str(data), commit="test"))
 
 
@@ -53,7 +53,7 @@ def test_a_full_disk(
     where: str, small: Path, place: RunContext, tiny: Tiny, undisturbed: Record, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run reports a full disk and, once there is space, ends with the results of an undisturbed run."""
-    there = Runs(small / "runs")
+    there = RunsFolder(small / "runs")
     key = write_spec(there, tiny[0])
     place = replace(place, runs=str(there.path), checkpoint_seconds=0.0)
 

@@ -13,30 +13,30 @@ from harness.planning.plan import read_status
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
 from harness.tracking import attempt
-from harness.tracking.attempt import Attempt, BusyError, TakenOverError
+from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 Tiny = tuple[Pretrain, Linear]
 
 
 def test_a_run_of_another_process_is_left_alone(
-    runs: Runs, place: RunContext, tiny: Tiny, hold: Callable[[str], Attempt]
+    runs: RunsFolder, place: RunContext, tiny: Tiny, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that a run does not start while another process works on it, and that the run can start afterwards."""
     key = write_spec(runs, tiny[0])
     other = hold(key)
-    with pytest.raises(BusyError):
+    with pytest.raises(RunBusyError):
         execute(key, place)
-    assert runs.folder(key) == other.folder
+    assert runs.attempt_folder(key) == other.folder
     other.release()
     assert execute(key, place).state == "done"
-    assert not list(runs.base(key).rglob("*lease*")), "the lease must be released"
+    assert not list(runs.run_folder(key).rglob("*lease*")), "the lease must be released"
 
 
 def test_a_finished_run_is_not_repeated(
-    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run that another sweep has finished since planning is not executed again."""
     key = write_spec(runs, tiny[0])
@@ -46,7 +46,7 @@ def test_a_finished_run_is_not_repeated(
 
 
 def test_a_process_without_its_run_stops(
-    runs: Runs, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that a process stops at its next report if another process has taken over its run."""
     key = write_spec(runs, tiny[0])
@@ -55,7 +55,7 @@ def test_a_process_without_its_run_stops(
     def lose(watched: RunObserver, step: int, metrics: dict[str, float]) -> None:
         if step == 5:
             with monkeypatch.context() as elsewhere:
-                elsewhere.setattr(attempt, "abandoned", lambda _: True)
+                elsewhere.setattr(attempt, "is_abandoned", lambda _: True)
                 taken.append(hold(key))
         report(watched, step, metrics)
 
@@ -65,12 +65,12 @@ def test_a_process_without_its_run_stops(
     record = runs.read(key)
     assert record is not None
     assert record.state == "running", "only the new owner may write the final record"
-    assert runs.folder(key) == taken[0].folder
-    assert (runs.base(key) / "attempt-1" / "spool.jsonl").read_text().count("\n") == 4
+    assert runs.attempt_folder(key) == taken[0].folder
+    assert (runs.run_folder(key) / "attempt-1" / "spool.jsonl").read_text().count("\n") == 4
 
 
 def test_the_status_depends_on_the_lease(
-    runs: Runs, tiny: Tiny, write: Callable[..., Record], hold: Callable[[str], Attempt]
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], hold: Callable[[str], Attempt]
 ) -> None:
     """Check that a run that has begun is `running` while a process works on it, and `interrupted` otherwise."""
     record = write(tiny[0], "running")
@@ -79,5 +79,5 @@ def test_the_status_depends_on_the_lease(
     assert read_status(runs, record.key, tiny[0]) == "running"
     owner.release()
     assert read_status(runs, record.key, tiny[0]) == "interrupted"
-    (runs.folder(record.key) / "record.json").write_text('{"state": "splendid"}')
+    (runs.attempt_folder(record.key) / "record.json").write_text('{"state": "splendid"}')
     assert read_status(runs, record.key, tiny[0]) == "unreadable"

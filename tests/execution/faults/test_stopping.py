@@ -24,7 +24,7 @@ from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import plain, run_key
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.processes import Child
@@ -47,54 +47,54 @@ def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> 
     """Check that `harness train` exits with 143 on SIGTERM, and that the run can then be completed."""
     spec = replace(tiny[0], schedule=replace(tiny[0].schedule, epochs=UPDATES // 20))
     (tmp_path / "spec.json").write_text(json.dumps(plain(spec)))
-    runs, key = Runs(tmp_path / "home" / "runs"), run_key(spec)
+    runs, key = RunsFolder(tmp_path / "home" / "runs"), run_key(spec)
     words = ["train", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
     command = [sys.executable, "-m", "harness", *words]
 
     with Child(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        process.until(lambda: len(curve(runs.folder(key))) >= SEEN, every_s=0.02)
+        process.until(lambda: len(curve(runs.attempt_folder(key))) >= SEEN, every_s=0.02)
         process.send_signal(signal.SIGTERM)
         _, said = process.communicate(timeout=60)
     assert process.returncode == 143, said
-    (newest,) = checkpoints(runs.folder(key))[-1:]
+    (newest,) = checkpoints(runs.attempt_folder(key))[-1:]
     at = int(newest.removeprefix("checkpoint-").removesuffix(".pt"))
     assert SEEN <= at < UPDATES
     assert f"stopped at update {at};" in said
     assert "stopped at once" not in said, "the process had time to save its progress"
     assert "the same command resumes" in said
     assert read_status(runs, key, spec) == "interrupted"
-    assert not list(runs.base(key).rglob("*lease*"))
+    assert not list(runs.run_folder(key).rglob("*lease*"))
 
     assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "home", data) == 0
     assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "whole", data) == 0
-    undisturbed = Runs(tmp_path / "whole" / "runs")
+    undisturbed = RunsFolder(tmp_path / "whole" / "runs")
     record, whole = runs.read(key), undisturbed.read(key)
     assert record is not None
     assert whole is not None
     assert (record.state, record.results, record.flags) == ("done", whole.results, whole.flags)
-    assert curve(runs.folder(key)) == curve(undisturbed.folder(key))
-    encoders = [(home.folder(key) / "encoder.safetensors").read_bytes() for home in (runs, undisturbed)]
+    assert curve(runs.attempt_folder(key)) == curve(undisturbed.attempt_folder(key))
+    encoders = [(home.attempt_folder(key) / "encoder.safetensors").read_bytes() for home in (runs, undisturbed)]
     assert encoders[0] == encoders[1]
-    _, forgotten = MetricLog(runs.folder(key) / "spool.jsonl").history()
+    _, forgotten = MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()
     assert forgotten == 0, "a resumed run must not repeat any update"
 
 
-def test_a_stop_file_ends_a_run(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
     """Check that a stop file makes a run save a checkpoint and end, and that the resumed run loses nothing."""
     key, stop = write_spec(runs, tiny[0]), tmp_path / "stop"
     stop.touch()
     with pytest.raises(Stopped) as end:
         execute(key, replace(place, stop=str(stop), checkpoint_seconds=3600.0))
     assert end.value.step == 1
-    assert checkpoints(runs.folder(key)) == ["checkpoint-000000001.pt"]
+    assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
     assert read_status(runs, key, tiny[0]) == "interrupted"
-    assert not (runs.folder(key) / "traceback.txt").exists()
+    assert not (runs.attempt_folder(key) / "traceback.txt").exists()
     stop.unlink()
     record = execute(key, replace(place, stop=str(stop)))
-    other = Runs(tmp_path / "undisturbed")
+    other = RunsFolder(tmp_path / "undisturbed")
     whole = execute(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
     assert (record.state, record.results) == ("done", whole.results)
-    assert curve(runs.folder(key)) == curve(other.folder(key))
+    assert curve(runs.attempt_folder(key)) == curve(other.attempt_folder(key))
 
 
 def rank_main(_rank: int, place: RunContext, key: str) -> str:
@@ -107,7 +107,7 @@ def rank_main(_rank: int, place: RunContext, key: str) -> str:
 
 
 @pytest.mark.slow
-def test_rank_0_stops_all_ranks(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
     """Check that after a stop request rank 0 saves and stops, and the other rank fails at its next collective."""
     encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     write_spec(runs, encoder)
@@ -118,7 +118,7 @@ def test_rank_0_stops_all_ranks(runs: Runs, place: RunContext, tiny: Tiny, tmp_p
     told = on_two_ranks(rank_main, place, key)
     assert told[0] == "Stopped"
     assert told[1] != "Stopped"
-    assert checkpoints(runs.folder(key)) == ["checkpoint-000000001.pt"]
+    assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
     assert read_status(runs, key, spec) == "interrupted"
 
 
@@ -136,26 +136,28 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
 
 
 @pytest.mark.usefixtures("kept_checkpoints")
-def test_companions_stop_together(runs: Runs, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]) -> None:
+def test_companions_stop_together(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]
+) -> None:
     """Check that jointly trained evaluations stop at the same update, and end with the results of separate runs."""
     encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     first = replace(tiny[1], subject=run_key(encoder))
     both = (first, replace(first, logit_clip=2.0, logit_penalty=0.05))
-    other = Runs(tmp_path / "alone")
+    other = RunsFolder(tmp_path / "alone")
     for each in (runs, other):
         write_spec(each, encoder)
     keys = [write_spec(runs, spec) for spec in both]
     with pytest.raises(Stopped, match="update 12"):
         execute(keys[0], place, keys[1:], lambda: asked[0])
     for key, spec in zip(keys, both, strict=True):
-        assert checkpoints(runs.folder(key))[-1] == "checkpoint-000000012.pt"
+        assert checkpoints(runs.attempt_folder(key))[-1] == "checkpoint-000000012.pt"
         assert read_status(runs, key, spec) == "interrupted"
     execute(keys[0], place, keys[1:])
     for key, spec in zip(keys, both, strict=True):
         record, alone = runs.read(key), execute(write_spec(other, spec), replace(place, runs=str(other.path)))
         assert record is not None
         assert record.results == alone.results
-        last = [torch.load(max((each.folder(key) / "checkpoints").iterdir())) for each in (runs, other)]
+        last = [torch.load(max((each.attempt_folder(key) / "checkpoints").iterdir())) for each in (runs, other)]
         for mine, theirs in zip(last[0]["state"]["heads"], last[1]["state"]["heads"], strict=True):
             assert all(torch.equal(mine[name], theirs[name]) for name in theirs)
-        assert curve(runs.folder(key)) == curve(other.folder(key))
+        assert curve(runs.attempt_folder(key)) == curve(other.attempt_folder(key))

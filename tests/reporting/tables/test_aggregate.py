@@ -20,15 +20,15 @@ from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.store import Stored
+from harness.tracking.store import TrackedRun
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
 
 
 def _seed(subject: str | None, evaluation: str | None, value: float | None = None, seed: int = 0) -> SeedResult:
-    def stored(state: str | None, results: dict[str, float]) -> Stored | None:
-        return None if state is None else Stored("k", "r", state, "", results)
+    def stored(state: str | None, results: dict[str, float]) -> TrackedRun | None:
+        return None if state is None else TrackedRun("k", "r", state, "", results)
 
     return SeedResult(
         seed, "s", "e", stored(subject, {}), stored(evaluation, {} if value is None else {TOP1: value}), classes=2
@@ -160,7 +160,7 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
     ):
         expansion, store = expand("3", "imagenet", cell=cell), MemoryStore()
         subject = expansion.members[0].subject_key
-        store.runs[subject] = Stored(subject, "r", "diverged", "")
+        store.runs[subject] = TrackedRun(subject, "r", "diverged", "")
         made = build_table(layout, expansion, collect_results(expansion, store))
         number = made.numbers[cell, metric]
         assert (number.ours, number.status, number.diverged) == (chance, "diverged", 1)
@@ -181,7 +181,7 @@ def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     small, paper = expand("5b", "cifar10"), expand("5b", "imagenet")
     store = MemoryStore()
     for member in small.members:
-        store.runs[member.evaluation_key] = Stored(member.evaluation_key, "r", "done", "", {TOP1: 50.0})
+        store.runs[member.evaluation_key] = TrackedRun(member.evaluation_key, "r", "done", "", {TOP1: 50.0})
     made = build_table(read_table_layout("5b", declared_cells("5b")), paper, collect_results(paper, store))
     assert {number.status for number in made.numbers.values()} == {"pending"}
 
@@ -191,7 +191,7 @@ def test_each_seed_gets_its_own_results() -> None:
     expansion = expand("5b", "laptop", 2)
     store = MemoryStore()
     wanted = expansion.members[3]
-    store.runs[wanted.evaluation_key] = Stored(wanted.evaluation_key, "r", "done", "", {TOP1: 50.0})
+    store.runs[wanted.evaluation_key] = TrackedRun(wanted.evaluation_key, "r", "done", "", {TOP1: 50.0})
     cells = collect_results(expansion, store)
     assert tuple(cells) == expansion.cells
     found = [(cell, one.seed) for cell, seeds in cells.items() for one in seeds if one.value(TOP1) is not None]

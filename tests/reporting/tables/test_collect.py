@@ -11,8 +11,8 @@ from harness.config.expanded_table import Member
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.collect import collect_results
 from harness.tracking.memory_store import MemoryStore
-from harness.tracking.results import Live
-from harness.tracking.store import Stored
+from harness.tracking.results import LiveResults
+from harness.tracking.store import TrackedRun
 
 EIGHT = expand("8", "laptop", cell="byol")
 
@@ -28,7 +28,9 @@ def store(**states: str) -> MemoryStore:
     keys = dict(zip(("subject", "first", "second", "choice"), member().keys, strict=True))
     made = MemoryStore()
     for name, state in states.items():
-        made.runs[keys[name]] = Stored(keys[name], "r", state, "", {"finetune.top1": 70.0, "finetune.valid.top1": 60.0})
+        made.runs[keys[name]] = TrackedRun(
+            keys[name], "r", state, "", {"finetune.top1": 70.0, "finetune.valid.top1": 60.0}
+        )
     return made
 
 
@@ -60,7 +62,7 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
     results = store(subject="done", first="done")
-    said = collect_provenance([], [EIGHT], Live(results, None), {})
+    said = collect_provenance([], [EIGHT], LiveResults(results, None), {})
     assert set(said["runs"]) == set(member().keys) == set(EIGHT.runs())
     choice = said["runs"][member().evaluation_key]
     assert tuple(choice["candidates"]) == member().keys[1:3]

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout, edited
 from tests.support.stress.sweep_faults import COMMAND, Disturbed, Fault
 from tests.support.stress.sweep_outcome import check, last_step
@@ -68,7 +68,7 @@ class Chaos:
         command = self._quiet.command(*COMMAND, HARNESS_DATA=self._data)
         ended = subprocess.run(**command, capture_output=True, timeout=UNDISTURBED_SECONDS, check=False)
         assert ended.returncode == 0, ended.stdout + ended.stderr
-        runs = Runs(self._quiet.home / "runs")
+        runs = RunsFolder(self._quiet.home / "runs")
         self._updates = {key: last_step(self._quiet.home, key) for key in runs.keys()}  # noqa: SIM118
         told = f"{len(self._updates)} runs, {sum(self._updates.values())} updates"
         say(f"undisturbed: {told} in {time.monotonic() - began:.1f} s")

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from mlflow.tracking import MlflowClient
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.mlflow_tags import COST, KEY, RESULT
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import EXPERIMENT
+from harness.tracking.mlflow_tags import COST_PREFIX, KEY_TAG, RESULT_PREFIX
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import EXPERIMENT_NAME
 
 Points = Counter[tuple[str, str, int, int, str]]  # key, metric, step, time, value
 
@@ -25,30 +25,33 @@ class Difference:
     doubled: Points
 
 
-def difference(runs: Runs, uri: str) -> Difference:
+def difference(runs: RunsFolder, uri: str) -> Difference:
     """Compare the runs in a folder with the active MLflow runs at a tracking URI."""
     told, held = Counter(_told(runs)), Counter(_held(uri))
     return Difference(told.total(), told - held, held - told)
 
 
-def _told(runs: Runs) -> Iterator[tuple[str, str, int, int, str]]:
+def _told(runs: RunsFolder) -> Iterator[tuple[str, str, int, int, str]]:
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
-        for point in MetricLog(runs.folder(key) / "spool.jsonl").read():
+        for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read():
             for name, value in point.metrics.items():
                 yield key, name, point.step, point.time_unix_ms, repr(value)
         record = runs.read(key)
         assert record is not None
         ended = round((record.ended_unix_s or record.started_unix_s) * 1000)
-        for prefix, numbers in ((RESULT, {**record.held_out, **record.results}), (COST, record.cost)):
+        for prefix, numbers in (
+            (RESULT_PREFIX, {**record.held_out_score, **record.results}),
+            (COST_PREFIX, record.cost),
+        ):
             for name, value in numbers.items():
                 yield key, f"{prefix}{name}", 0, ended, repr(float(value))
 
 
 def _held(uri: str) -> Iterator[tuple[str, str, int, int, str]]:
     client = MlflowClient(uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT)
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None
     for run in client.search_runs([experiment.experiment_id], max_results=50_000):
         for name in run.data.metrics:
             for metric in client.get_metric_history(run.info.run_id, name):
-                yield run.data.tags[KEY], name, metric.step, metric.timestamp, repr(metric.value)
+                yield run.data.tags[KEY_TAG], name, metric.step, metric.timestamp, repr(metric.value)

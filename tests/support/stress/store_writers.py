@@ -24,9 +24,9 @@ from typing import Any
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import Runs
-from harness.tracking.store import Stored, StoreError
-from harness.tracking.sync import sync
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackedRun, TrackingError
+from harness.tracking.sync import sync_runs
 
 METRICS = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rate")
 # the number of points that a run reports between two transfers to the store
@@ -64,7 +64,7 @@ class Timed(MlflowStore):
         super().__init__(uri)
         self.puts: list[float] = []
 
-    def put(self, *told: Any, **more: Any) -> Stored:
+    def put(self, *told: Any, **more: Any) -> TrackedRun:
         began = time.monotonic()
         stored = super().put(*told, **more)
         self.puts.append(time.monotonic() - began)
@@ -75,7 +75,7 @@ class Writer:
     """One of the processes that write to the store."""
 
     def __init__(self, uri: str, folder: Path, number: int, counts: Counts) -> None:
-        self._runs, self._store = Runs(folder), Timed(uri)
+        self._runs, self._store = RunsFolder(folder), Timed(uri)
         self._number, self._counts = number, counts
         self._made = 0
 
@@ -93,7 +93,7 @@ class Writer:
         )
         self._made += 1
         self._runs.write(record)
-        spool = MetricLog(self._runs.folder(key) / "spool.jsonl")
+        spool = MetricLog(self._runs.attempt_folder(key) / "spool.jsonl")
         step = 0
         for done in range(ROUNDS):
             for _ in range(POINTS):
@@ -105,12 +105,12 @@ class Writer:
             self.send([key, self._latest_of_the_other()])
             if over.is_set():
                 break
-        self._runs.write(record.ended("done", time.time(), results={"top1": step / 7}, cost={"wall_s": 1.5}))
+        self._runs.write(record.with_end("done", time.time(), results={"top1": step / 7}, cost={"wall_s": 1.5}))
 
     def send(self, keys: list[str]) -> bool:
         try:
-            sync(self._runs, self._store, keys)
-        except StoreError:
+            sync_runs(self._runs, self._store, keys)
+        except TrackingError:
             self._counts.refused[self._number] += 1
             time.sleep(0.2)
             return False

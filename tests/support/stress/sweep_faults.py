@@ -15,8 +15,8 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import write_whole
-from harness.tracking.runs_folder import Runs
+from harness.core.atomic_write import write_atomically
+from harness.tracking.runs_folder import RunsFolder
 from tests.support import STARTUP
 from tests.support.checkout import Checkout
 from tests.support.programs.mlflow_server import Server
@@ -190,7 +190,7 @@ class Disturbed:
 
     def _change_clock(self, _: Fault, draw: random.Random) -> str:
         step_s = draw.uniform(-MOST_STEP_S, MOST_STEP_S)
-        write_whole(self._clock_step_s, str(step_s).encode())
+        write_atomically(self._clock_step_s, str(step_s).encode())
         return f"the clock of the sweep now differs by {step_s:+.0f} s"
 
     def _flip_bit(self, _: Fault, draw: random.Random) -> str:
@@ -198,7 +198,9 @@ class Disturbed:
         while True:
             key, pid = self._worker(draw)
             os.kill(pid, signal.SIGSTOP)
-            found = sorted(Runs(self._checkout.home / "runs").folder(key).glob("checkpoints/checkpoint-*.pt"))
+            found = sorted(
+                RunsFolder(self._checkout.home / "runs").attempt_folder(key).glob("checkpoints/checkpoint-*.pt")
+            )
             if found:
                 break
             os.kill(pid, signal.SIGCONT)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import Runs
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.stress.mlflow_points import difference
 
@@ -21,7 +21,7 @@ def check(disturbed: Checkout, undisturbed: Checkout, uri: str, say: Callable[[s
     for what, told in wanted.items():
         assert got.get(what) == told, f"{what}: {got.get(what)}, undisturbed {told}"
     say(f"{len(wanted) - 1} runs: table, results and curves are those of the undisturbed sweep, to the bit")
-    found = difference(Runs(disturbed.home / "runs"), uri)
+    found = difference(RunsFolder(disturbed.home / "runs"), uri)
     say(f"{found.points} points in MLflow: {found.lost.total()} lost, {found.doubled.total()} doubled")
     assert not found.lost, found.lost
     assert not found.doubled, found.doubled
@@ -49,19 +49,19 @@ def processes(home: Path) -> Iterator[int]:
 
 def last_step(home: Path, key: str) -> int:
     """Return the last reported update of a run."""
-    points = MetricLog(Runs(home / "runs").folder(key) / "spool.jsonl").read()
+    points = MetricLog(RunsFolder(home / "runs").attempt_folder(key) / "spool.jsonl").read()
     return points[-1].step if points else 0
 
 
 def _outcome(checkout: Checkout) -> dict[str, Any]:
     """Return all results of a sweep: the table, and every record and curve by key."""
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     told: dict[str, Any] = {"table": (checkout.root / "tables" / "built" / "laptop" / "table5b.csv").read_text()}
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         record = runs.read(key)
         assert record is not None
         chosen = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
-        curve = [(point.step, point.metrics) for point in MetricLog(runs.folder(key) / "spool.jsonl").read()]
+        curve = [(point.step, point.metrics) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()]
         told[key] = (record.kind, record.state, record.results, record.flags, chosen, curve)
     return told
 
@@ -71,7 +71,7 @@ def _left_over(checkout: Checkout) -> list[str]:
 
     Remaining leases of earlier attempts are ignored, because no process reads them any more.
     """
-    runs = Runs(checkout.home / "runs")
+    runs = RunsFolder(checkout.home / "runs")
     hidden = (path for folder in (runs.path, checkout.root) for path in folder.rglob(".*"))
-    leases = (runs.folder(key) / "lease.json" for key in runs.keys())  # noqa: SIM118  # Runs is not a mapping
+    leases = (runs.attempt_folder(key) / "lease.json" for key in runs.keys())  # noqa: SIM118  # Runs is not a mapping
     return sorted(map(str, (*hidden, *(path for path in leases if path.exists()))))

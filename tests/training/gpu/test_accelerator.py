@@ -15,7 +15,7 @@ import pytest
 import torch
 
 from harness.config.expand import expand
-from harness.core.devices import copied_together, host_memory
+from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
 from harness.models.norm import set_views
@@ -66,7 +66,7 @@ def test_several_arrays_are_copied_in_one_transfer(accelerator: ModuleType) -> N
         "c": np.zeros((0, 2)),
         "d": np.arange(6).reshape(2, 3),
     }
-    there = copied_together(arrays, accelerator.DEVICE)
+    there = copy_arrays_to_device(arrays, accelerator.DEVICE)
     assert all(x.device == accelerator.DEVICE for x in there.values())
     assert all(np.array_equal(there[name].cpu().numpy(), array) for name, array in arrays.items())
 
@@ -152,9 +152,9 @@ def test_blocking_copies_are_counted(accelerator: ModuleType, monkeypatch: pytes
     """Check that the simulation counts exactly those copies for which the CPU would have to wait for a GPU."""
     monkeypatch.setattr(accelerator, "HARNESS", "/tests/")
     with accelerator.host_waits() as waits:
-        locked = host_memory((3,), torch.float32).fill_(1)
+        locked = allocate_host_tensor((3,), torch.float32).fill_(1)
         there = locked.to(accelerator.DEVICE, non_blocking=True)
-        copied_together({"a": np.arange(3)}, accelerator.DEVICE)
+        copy_arrays_to_device({"a": np.arange(3)}, accelerator.DEVICE)
         there + there
         assert not waits
         for copy in (
