@@ -65,6 +65,6 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     prepare_command.generate_missing_datasets(stand_ins | wanted - (absent.keys() - pretrained), site.data, print_line)
     for why in absent.values():
         print_warning(f"{why}; runs that need it are left out")
-    runnable = plan.without(absent)
+    runnable = plan.without_datasets(absent)
     inventory.require_image_lists({(run.dataset, run.spec.image_list) for run in runnable.missing}, site.data)
     return runnable

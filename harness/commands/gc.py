@@ -35,13 +35,13 @@ def gc(runs: bool, yes: bool) -> int:
     awaited = {key for plan in plans for run in plan.missing for key in run.spec.needs}
 
     def find_garbage() -> list[garbage_collection.Garbage]:
-        rest = garbage_collection.find_unreferenced_runs(site.runs, site.ray, named) if runs else ()
-        return [*garbage_collection.find_garbage(site.runs, site.ray, named, awaited), *rest]
+        rest = garbage_collection.find_unreferenced_runs(site.runs, site.ray_folder, named) if runs else ()
+        return [*garbage_collection.find_garbage(site.runs, site.ray_folder, named, awaited), *rest]
 
     listed = find_garbage()
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
-    if not runs and (others := list(garbage_collection.find_unreferenced_runs(site.runs, site.ray, named))):
+    if not runs and (others := list(garbage_collection.find_unreferenced_runs(site.runs, site.ray_folder, named))):
         kept = f"runs that no table of this checkout names are kept ({len(others)}, {_megabytes(others)})"
         print_line(f"{kept}; `harness gc --runs` lists them too")
     if not listed:

@@ -60,7 +60,7 @@ class PlanOptions:
         """
         if self.gpus is None:
             return None
-        machine = plan.scale.machine
+        machine = plan.speeds.machine
         asked = self.gpus_per_run or site.workers
         workers = choose_worker_counts(plan, todo, ClusterGpus(self.gpus, machine.memory_gb), asked)
         return GpuAllocation(
@@ -126,7 +126,7 @@ def _estimate(options: PlanOptions) -> _Estimate:
     purchase = None if options.budget_gpu_hours is None else select_within_budget(plan, names, options.budget_gpu_hours)
     bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
     todo = tuple(run for run in plan.missing if run.key in bought)
-    if not plan.scale.machine.bfloat16:
+    if not plan.speeds.machine.bfloat16:
         check_no_bfloat16(todo)
     cluster = options.cluster(plan, todo, site)
     return _Estimate(plan, expansions, runs_by_table(plan, names), purchase, cluster, todo)
@@ -136,7 +136,7 @@ def _print_estimate(estimate: _Estimate, every_run: bool) -> None:
     plan = estimate.plan
     # the effect of the budget is what the user asked about, so print it before the long lists
     if estimate.purchase is not None:
-        _print_budget(estimate.purchase, plan.scale.machine.device)
+        _print_budget(estimate.purchase, plan.speeds.machine.device)
     if every_run:
         _print_runs(plan)
     if len(estimate.expansions) > 1:
@@ -157,7 +157,7 @@ def _print_cost(estimate: _Estimate) -> None:
 
 
 def _print_runs(plan: Plan) -> None:
-    machine = plan.scale.machine
+    machine = plan.speeds.machine
     needed = ["fits on"] if machine.memory_gb else []
     table = text_table(["run", "key", "state"], ["PFLOP", f"{machine.device} hours", "disk MB", *needed])
     for run in plan.runs:
@@ -174,14 +174,14 @@ def _print_runs(plan: Plan) -> None:
 
 
 def _print_tables(estimate: _Estimate) -> None:
-    device = estimate.plan.scale.machine.device
+    device = estimate.plan.speeds.machine.device
     numbers = ["cells", "runs", "done", "to run", f"{device} hours", "not in tables above", "GB kept"]
     table = text_table(["table"], numbers)
     for expansion, completion in zip(estimate.expansions, estimate.tables, strict=True):
         counts = (len(expansion.cells), len(completion.runs), _count_finished(completion.runs), len(completion.missing))
         costs = (
             _format_hours(total_device_hours(completion.missing)),
-            _format_hours(total_device_hours(completion.beyond)),
+            _format_hours(total_device_hours(completion.additional)),
             f"{kept_disk_bytes(completion.missing) / 1e9:.2f}",
         )
         table.add_row(completion.table, *map(str, counts), *costs)
@@ -190,9 +190,9 @@ def _print_tables(estimate: _Estimate) -> None:
 
 def _print_dataset_sizes(plan: Plan) -> None:
     """Print the disk space and CPU cores that ImageNet needs at each stored image size, if the plan is for GPUs."""
-    datasets = plan.stored() if plan.scale.machine.memory_gb else []
+    datasets = plan.dataset_footprints() if plan.speeds.machine.memory_gb else []
     if datasets:
-        table = text_table(["images to read"], ["GB", f"cores per {plan.scale.machine.device}"])
+        table = text_table(["images to read"], ["GB", f"cores per {plan.speeds.machine.device}"])
         for dataset in datasets:
             table.add_row(dataset.dataset, f"{dataset.disk_bytes / 1e9:.0f}", f"{dataset.cores_a_gpu:.1f}")
         print_table(table)
@@ -200,11 +200,11 @@ def _print_dataset_sizes(plan: Plan) -> None:
 
 def _print_gpus_per_run(estimate: _Estimate, cluster: GpuAllocation) -> None:
     """Print how many GPUs the runs of each kind get, and why; print nothing if the plan is for a CPU."""
-    memory_gb = estimate.plan.scale.machine.memory_gb
+    memory_gb = estimate.plan.speeds.machine.memory_gb
     if memory_gb is None:
         return
     alike = Counter(
-        (run.kind, cluster.devices_of(run), fewest_gpus(estimate.plan, run, memory_gb)[0]) for run in estimate.todo
+        (run.kind, cluster.device_count(run), fewest_gpus(estimate.plan, run, memory_gb)[0]) for run in estimate.todo
     )
     table = text_table(["runs"], ["fewest GPUs", "GPUs each", "reason"])
     for (kind, assigned, fewest), runs in alike.items():
@@ -220,11 +220,11 @@ def _count_finished(runs: Sequence[PlannedRun]) -> int:
 
 def _expected_speeds(plan: Plan) -> dict[Form, Speed]:
     """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
-    return {form: plan.scale.speed(form) for form in sorted({run.cost.form for run in plan.missing})}
+    return {form: plan.speeds.speed(form) for form in sorted({run.cost.form for run in plan.missing})}
 
 
 def _speed_lines(plan: Plan) -> list[str]:
-    machine = plan.scale.machine
+    machine = plan.speeds.machine
     memory = f" ({machine.memory_gb:g} GB)" if machine.memory_gb else ""
     speeds = _expected_speeds(plan)
     lines = [
@@ -248,42 +248,48 @@ def _speed_lines(plan: Plan) -> list[str]:
 
 
 def _print_budget(purchase: BudgetSelection, device: str) -> None:
-    affordable = len(purchase.bought)
+    affordable = len(purchase.affordable)
     ending = ", cheapest first:" if affordable else ""
-    print_line(f"{purchase.budget:g} {device} hours complete {pluralize(affordable, 'table')}{ending}")
+    print_line(f"{purchase.budget_hours:g} {device} hours complete {pluralize(affordable, 'table')}{ending}")
     if affordable:
         table = text_table(["table"], ["to run", f"{device} hours", "total so far"])
         so_far: list[PlannedRun] = []
-        for completion in purchase.bought:
-            so_far += completion.beyond
+        for completion in purchase.affordable:
+            so_far += completion.additional
             table.add_row(
                 completion.table,
-                str(len(completion.beyond)),
-                _format_hours(total_device_hours(completion.beyond)),
+                str(len(completion.additional)),
+                _format_hours(total_device_hours(completion.additional)),
                 _format_hours(total_device_hours(so_far)),
             )
         print_table(table)
-    print_line(
-        f"{_format_hours(total_device_hours(purchase.runs))} {device} hours used, {_format_hours(purchase.over)} left"
-    )
-    if purchase.left:
+    used = _format_hours(total_device_hours(purchase.runs))
+    print_line(f"{used} {device} hours used, {_format_hours(purchase.remaining_hours)} left")
+    if purchase.unaffordable:
         print_line("tables beyond the budget, with the additional hours that each needs:")
         table = text_table(["table"], ["to run", f"{device} hours", "hours short"])
-        for completion in purchase.left:
-            more = total_device_hours(completion.beyond)
+        for completion in purchase.unaffordable:
+            more = total_device_hours(completion.additional)
             table.add_row(
-                completion.table, str(len(completion.beyond)), _format_hours(more), _format_hours(more - purchase.over)
+                completion.table,
+                str(len(completion.additional)),
+                _format_hours(more),
+                _format_hours(more - purchase.remaining_hours),
             )
         print_table(table)
 
 
 def _wall_line(estimate: _Estimate, cluster: GpuAllocation) -> str:
     todo, wall = estimate.todo, wall_hours(estimate.todo, cluster)
-    each = sorted({cluster.devices_of(run) for run in todo}) or [cluster.gpus_per_run]
+    each = sorted({cluster.device_count(run) for run in todo}) or [cluster.gpus_per_run]
     a_run = f"{each[0]} to {each[-1]}" if len(each) > 1 else str(each[0])
-    saving = f"; {len(cluster.recomputing)} recompute activations to fit into memory" if cluster.recomputing else ""
+    saving = (
+        f"; {len(cluster.recomputing_runs)} recompute activations to fit into memory"
+        if cluster.recomputing_runs
+        else ""
+    )
     return (
-        f"{cluster.gpus} x {estimate.plan.scale.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
+        f"{cluster.gpus} x {estimate.plan.speeds.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
         f"{pluralize(len(todo), 'run')}; device utilisation {_utilisation(todo, wall, cluster):.0%}{saving}"
     )
 
@@ -291,7 +297,7 @@ def _wall_line(estimate: _Estimate, cluster: GpuAllocation) -> str:
 def _disk_line(estimate: _Estimate) -> str:
     """Describe the disk space of the runs in `todo`; without `--gpus`, assume that one run is executed at a time."""
     cluster = estimate.cluster
-    where = f"on {cluster.gpus} x {estimate.plan.scale.machine.device}" if cluster else "with one run at a time"
+    where = f"on {cluster.gpus} x {estimate.plan.speeds.machine.device}" if cluster else "with one run at a time"
     kept, peak = kept_disk_bytes(estimate.todo) / 1e9, peak_disk_bytes(estimate.todo, cluster or SINGLE_DEVICE) / 1e9
     return f"disk for {pluralize(len(estimate.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
 
@@ -310,9 +316,9 @@ def _totals_line(plan: Plan) -> str:
     pretrainings, evaluations = _count_kinds(plan)
     return (
         f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
-        f"({plan.shared} saved by sharing); "
+        f"({plan.runs_saved_by_sharing} saved by sharing); "
         f"{_count_finished(plan.runs)} finished, {len(plan.missing)} to run: {_format_hours(total_device_hours(plan.missing))} "
-        f"{plan.scale.machine.device} hours{_speed_basis(plan)}"
+        f"{plan.speeds.machine.device} hours{_speed_basis(plan)}"
     )
 
 
@@ -338,7 +344,7 @@ def _format_hours(value: float) -> str:
 
 def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
     """Return the data that `--json` prints; docs/planning.md describes every name in it."""
-    plan, machine = estimate.plan, estimate.plan.scale.machine
+    plan, machine = estimate.plan, estimate.plan.speeds.machine
     pretrainings, evaluations = _count_kinds(plan)
     return {
         "profile": plan.profile,
@@ -354,7 +360,7 @@ def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
         ],
         "pretrainings": pretrainings,
         "evaluations": evaluations,
-        "shared": plan.shared,
+        "shared": plan.runs_saved_by_sharing,
         "done": _count_finished(plan.runs),
         "to_run": len(plan.missing),
         "gpu_hours": total_device_hours(plan.missing),
@@ -365,7 +371,7 @@ def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
         "tables": [_table_json(*table) for table in zip(estimate.expansions, estimate.tables, strict=True)],
         "budget": None if estimate.purchase is None else _budget_json(estimate.purchase),
         "cluster": None if estimate.cluster is None else _cluster_json(estimate.todo, estimate.cluster),
-        "photographs": [asdict(dataset) for dataset in plan.stored()],
+        "photographs": [asdict(dataset) for dataset in plan.dataset_footprints()],
         "runs": [_run_json(run, plan) for run in plan.runs],
     }
 
@@ -380,32 +386,32 @@ def _table_json(expansion: Expansion, completion: TableRuns) -> dict[str, Any]:
         "to_run": len(completion.missing),
         "gpu_hours": total_device_hours(completion.missing),
         "kept_bytes": kept_disk_bytes(completion.missing),
-        "beyond_to_run": len(completion.beyond),
-        "beyond_gpu_hours": total_device_hours(completion.beyond),
-        "beyond_kept_bytes": kept_disk_bytes(completion.beyond),
+        "beyond_to_run": len(completion.additional),
+        "beyond_gpu_hours": total_device_hours(completion.additional),
+        "beyond_kept_bytes": kept_disk_bytes(completion.additional),
     }
 
 
 def _budget_json(purchase: BudgetSelection) -> dict[str, Any]:
     return {
-        "gpu_hours": purchase.budget,
+        "gpu_hours": purchase.budget_hours,
         "spent_gpu_hours": total_device_hours(purchase.runs),
         "bought": [
             {
                 "table": completion.table,
-                "to_run": len(completion.beyond),
-                "gpu_hours": total_device_hours(completion.beyond),
+                "to_run": len(completion.additional),
+                "gpu_hours": total_device_hours(completion.additional),
             }
-            for completion in purchase.bought
+            for completion in purchase.affordable
         ],
         "left_out": [
             {
                 "table": completion.table,
-                "to_run": len(completion.beyond),
-                "gpu_hours": total_device_hours(completion.beyond),
-                "short_gpu_hours": total_device_hours(completion.beyond) - purchase.over,
+                "to_run": len(completion.additional),
+                "gpu_hours": total_device_hours(completion.additional),
+                "short_gpu_hours": total_device_hours(completion.additional) - purchase.remaining_hours,
             }
-            for completion in purchase.left
+            for completion in purchase.unaffordable
         ],
     }
 
@@ -414,7 +420,7 @@ def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[st
     wall = wall_hours(todo, cluster)
     return {
         "gpus": cluster.gpus,
-        "gpus_of_runs": {run.key: cluster.devices_of(run) for run in todo},
+        "gpus_of_runs": {run.key: cluster.device_count(run) for run in todo},
         "runs": len(todo),
         "wall_hours": wall,
         "busy_fraction": _utilisation(todo, wall, cluster),
@@ -422,7 +428,7 @@ def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[st
 
 
 def _run_json(run: PlannedRun, plan: Plan) -> dict[str, Any]:
-    memory_gb = plan.scale.machine.memory_gb
+    memory_gb = plan.speeds.machine.memory_gb
     gpus, gigabytes = fewest_gpus(plan, run, memory_gb) if memory_gb else (None, None)
     return {
         "key": run.key,

@@ -79,7 +79,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
             profile=profile,
             cell=cell,
             gpu=find_machine_name(devices[0]) if devices else None,
-            gpus=gpus.number or None,
+            gpus=gpus.count or None,
         )
     )
     print_line("")

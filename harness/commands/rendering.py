@@ -250,6 +250,6 @@ def _running_progress(plan: Plan, site: Site) -> dict[str, float]:
     """Return the progress of each running run, from 0 to 1, or an empty dictionary if storage does not answer."""
     left = replace(plan, runs=tuple(run for run in plan.runs if run.status != "done"))
     try:
-        return {line.run.key: line.share for line in board_lines(left, site.runs) if line.status == "running"}
+        return {line.run.key: line.fraction_done for line in board_lines(left, site.runs) if line.status == "running"}
     except OSError:
         return {}

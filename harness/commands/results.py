@@ -24,7 +24,7 @@ def sync_and_read_results(plan: Plan, site: Site) -> Results:
     """
     # for unreadable records, `plan_runs` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    labels, store = plan.labels(), open_store(site)
+    labels, store = plan.mlflow_tags(), open_store(site)
     try:
         _, known = sync_cached(site.runs, store, keys, labels, print_warning)
     except TrackingError as error:
@@ -61,7 +61,7 @@ def sync_to_mlflow(
     verify: bool = False,
     keys: list[str] | None = None,
 ) -> tuple[list[str], dict[str, TrackedRun]]:
-    labels = {key: run_labels for plan in plans for key, run_labels in plan.labels().items()}
+    labels = {key: run_labels for plan in plans for key, run_labels in plan.mlflow_tags().items()}
     try:
         return sync_cached(site.runs, store, keys or site.runs.keys(), labels, print_warning, rebuild, verify)
     except TrackingError as error:

@@ -86,12 +86,12 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
 def _execute_missing(plan: Plan, site: Site) -> DriverOutcome:
     from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
 
-    shared = f", {plan.shared} shared" if plan.shared else ""
+    shared = f", {plan.runs_saved_by_sharing} shared" if plan.runs_saved_by_sharing else ""
     done = len(plan.runs) - len(plan.missing)
     print_line(f"{len(plan.missing)} runs to do, {done} done{shared}; results in {site.home}")
     begun: set[str] = set()
     with BackgroundSync(
-        site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.labels(), print_warning
+        site.runs, open_store(site), [run.key for run in plan.missing], begun, plan.mlflow_tags(), print_warning
     ):
         return execute_plan(plan, site, print_line, begun=begun)
 
@@ -144,7 +144,7 @@ def _print_times(records: Iterable[Record], outcome: DriverOutcome, ours_s: dict
         spent["pretraining" if record.kind == "pretrain" else "evaluation"] += record.cost.get("wall_s", 0.0)
         first_s += record.cost.get("first_update_s", 0.0)
     print_line(
-        f"{ours_s['data']:.0f} s data, {outcome.start_s:.0f} s start, {outcome.sweep_s:.0f} s sweep, "
+        f"{ours_s['data']:.0f} s data, {outcome.start_s:.0f} s start, {outcome.execution_s:.0f} s sweep, "
         f"{ours_s['report']:.0f} s report. "
         f"Worker time: {spent['pretraining']:.0f} s pretraining and {spent['evaluation']:.0f} s evaluation, "
         f"of which {first_s:.0f} s until the first updates (JIT)"

@@ -34,7 +34,7 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
                     "key": line.run.key,
                     "run": run_title(line.run),
                     "state": line.status,
-                    "share": line.share,
+                    "share": line.fraction_done,
                     "eta_s": line.eta_s,
                 }
                 for line in board
@@ -42,6 +42,6 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
         )
     for line in board:
         eta = f", ETA {format_duration(line.eta_s)}" if line.status == "running" else ""
-        print_line(f"{line.status:12} {line.share:4.0%}  {run_title(line.run)}{eta}")
+        print_line(f"{line.status:12} {line.fraction_done:4.0%}  {run_title(line.run)}{eta}")
     print_line(describe_run_counts(board))
     return 0

@@ -75,7 +75,7 @@ def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckRes
         check_demands_fit(resources, demanded)
     except ConfigError as error:
         return error_result("room", error, "check HARNESS_WORKERS and HARNESS_THREADS")
-    machine = plan.scale.machine
+    machine = plan.speeds.machine
     if machine.memory_gb and not any(node.get("GPU") for node in resources):
         summary = f"no GPU found, but the profile is planned for {machine.device} GPUs: runs would train on CPUs"
         return warn_result("room", summary, "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)")

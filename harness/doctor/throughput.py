@@ -47,11 +47,11 @@ class RequiredThroughput:
 
 def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     """Return how many images/s the fastest unfinished pretraining needs; None without a prepared JPEG dataset."""
-    unfinished = [(run, run.images_s) for run in plan.missing if run.spec.pretrains]
+    unfinished = [(run, run.images_per_s) for run in plan.missing if run.spec.pretrains]
     names = {run.dataset for run, _ in unfinished}
     prepared = [open_dataset(name, site.data) for name in names if (site.data / name / "manifest.json").exists()]
     files = {dataset.manifest.dataset: dataset for dataset in prepared if dataset.manifest.encoding == "jpeg"}
-    speeds, planned = assumed_tflops_by_device(), plan.scale.machine.assumed_tflops
+    speeds, planned = assumed_tflops_by_device(), plan.speeds.machine.assumed_tflops
     requirements = [
         RequiredThroughput(
             dataset=run.dataset,

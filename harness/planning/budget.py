@@ -15,7 +15,7 @@ class TableRuns:
     table: str
     runs: tuple[PlannedRun, ...]
     missing: tuple[PlannedRun, ...]
-    beyond: tuple[PlannedRun, ...]
+    additional: tuple[PlannedRun, ...]
 
 
 @dataclass(frozen=True)
@@ -26,18 +26,18 @@ class BudgetSelection:
     them too.
     """
 
-    budget: float
-    bought: tuple[TableRuns, ...]
-    left: tuple[TableRuns, ...]
+    budget_hours: float
+    affordable: tuple[TableRuns, ...]
+    unaffordable: tuple[TableRuns, ...]
 
     @property
     def runs(self) -> tuple[PlannedRun, ...]:
         """Return the missing runs of the tables in `bought`, table by table; shared runs appear only once."""
-        return tuple(run for one in self.bought for run in one.beyond)
+        return tuple(run for one in self.affordable for run in one.additional)
 
     @property
-    def over(self) -> float:
-        return self.budget - total_device_hours(self.runs)
+    def remaining_hours(self) -> float:
+        return self.budget_hours - total_device_hours(self.runs)
 
 
 def runs_by_table(plan: Plan, tables: Sequence[str]) -> tuple[TableRuns, ...]:
@@ -60,16 +60,16 @@ def select_within_budget(plan: Plan, tables: Sequence[str], budget: float) -> Bu
     left = _each_table_alone(plan, tables)
     while left:
         cheapest = min(left, key=_additional_hours)
-        if total_device_hours(run for one in (*bought, cheapest) for run in one.beyond) > budget:
+        if total_device_hours(run for one in (*bought, cheapest) for run in one.additional) > budget:
             break
         bought.append(cheapest)
-        brought = {run.key for run in cheapest.beyond}
+        brought = {run.key for run in cheapest.additional}
         left = [_without_paid_runs(one, brought) for one in left if one is not cheapest]
     return BudgetSelection(budget, tuple(bought), tuple(sorted(left, key=_additional_hours)))
 
 
 def _additional_hours(one: TableRuns) -> float:
-    return total_device_hours(one.beyond)
+    return total_device_hours(one.additional)
 
 
 def _each_table_alone(plan: Plan, tables: Sequence[str]) -> list[TableRuns]:
@@ -84,4 +84,4 @@ def _each_table_alone(plan: Plan, tables: Sequence[str]) -> list[TableRuns]:
 
 def _without_paid_runs(one: TableRuns, brought: Collection[str]) -> TableRuns:
     """Return the runs of a table without those that an earlier table already includes."""
-    return replace(one, beyond=tuple(run for run in one.beyond if run.key not in brought))
+    return replace(one, additional=tuple(run for run in one.additional if run.key not in brought))

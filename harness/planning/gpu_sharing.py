@@ -50,13 +50,13 @@ def with_gpu_sharing(plan: Plan, asked: float | None) -> Plan:
     A run costs the larger of two times: that of its operations, and that of launching its kernels times its fraction of
     the GPU. So sharing saves idle time, but never the time of operations. Measured speeds already include both.
     """
-    memory_gb, planned = plan.scale.machine.memory_gb, {run.key: run for run in plan.runs}
+    memory_gb, planned = plan.speeds.machine.memory_gb, {run.key: run for run in plan.runs}
     if memory_gb is None:
         return plan
 
     def priced(run: PlannedRun) -> PlannedRun:
         computing, launching = run.cost.device_hours, run.spec.updates * MIN_UPDATE_S / 3600
-        if computing >= launching or plan.scale.speed(run.cost.form).runs:
+        if computing >= launching or plan.speeds.speed(run.cost.form).runs:
             return run
         share = asked or (choose_gpu_share(plan, run, memory_gb) if is_small_run(run, planned) else 1.0)
         needed = max(computing, share * launching)

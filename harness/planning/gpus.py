@@ -24,10 +24,10 @@ class ClusterGpus:
     a_node: the number of GPUs in a node; if nodes differ, the smallest number above 0.
     """
 
-    number: int
+    count: int
     memory_gb: float | None = None
-    cores: int = 1
-    a_node: int = DEFAULT_GPUS_PER_NODE
+    cores_per_gpu: int = 1
+    per_node: int = DEFAULT_GPUS_PER_NODE
     bfloat16: bool = True
 
 
@@ -37,10 +37,10 @@ def summarize_gpus(nodes: Collection[Mapping[str, float]]) -> ClusterGpus:
     if not having:
         return ClusterGpus(0)
     return ClusterGpus(
-        number=sum(int(node["GPU"]) for node in having),
+        count=sum(int(node["GPU"]) for node in having),
         memory_gb=min((node[GPU_MEMORY_KEY] for node in having if GPU_MEMORY_KEY in node), default=None),
-        cores=max(1, min(int(node.get("CPU", 0) // node["GPU"]) for node in having)),
-        a_node=min(int(node["GPU"]) for node in having),
+        cores_per_gpu=max(1, min(int(node.get("CPU", 0) // node["GPU"]) for node in having)),
+        per_node=min(int(node["GPU"]) for node in having),
         bfloat16=not any(node.get(NO_BFLOAT16_KEY) for node in having),
     )
 

@@ -28,8 +28,8 @@ def render_progress(board: list[RunSnapshot], elapsed_s: float, left_s: float | 
         table.add_column(name, justify="left" if name == "run" else "right")
     for line in board:
         if line.status == "running":
-            speed = f"{line.seen.updates_per_s:.1f}" if line.seen else "-"
-            table.add_row(run_title(line.run), f"{line.share:.0%}", speed, format_duration(line.eta_s))
+            speed = f"{line.progress.updates_per_s:.1f}" if line.progress else "-"
+            table.add_row(run_title(line.run), f"{line.fraction_done:.0%}", speed, format_duration(line.eta_s))
     return Group(table, Text(describe_progress(board, elapsed_s, left_s)))
 
 
@@ -63,7 +63,7 @@ class LiveView:
 
     def _work(self, board: list[RunSnapshot]) -> float:
         """Return the completed work in device-hours, which shows progress better than the number of runs."""
-        return sum(line.share * line.run.cost.device_hours for line in board)
+        return sum(line.fraction_done * line.run.cost.device_hours for line in board)
 
     def _left_s(self, board: list[RunSnapshot], elapsed_s: float) -> float | None:
         done = self._work(board) - self._work_before
@@ -111,7 +111,7 @@ class LiveView:
             for line in board:
                 if line.status in FINISHED_STATES and line.run.key not in already_shown:
                     already_shown.add(line.run.key)
-                    spent = f" in {format_duration(line.seen.spent_s)}" if line.seen else ""
+                    spent = f" in {format_duration(line.progress.spent_s)}" if line.progress else ""
                     self._say(f"{line.status}: {run_title(line.run)}{spent}")
             if not over and time.monotonic() - spoken >= SUMMARY_INTERVAL_S:
                 spoken = time.monotonic()

@@ -48,7 +48,7 @@ class PlannedRun:
         return self.spec.data.dataset
 
     @property
-    def images_s(self) -> float:
+    def images_per_s(self) -> float:
         """Return how many images per second the run processes on one device in training."""
         return self.spec.updates * self.spec.update_batch / (self.cost.device_hours * 3600)
 
@@ -81,7 +81,7 @@ class Plan:
     runs: tuple[PlannedRun, ...]
     subjects: dict[str, Subject]
     runs_before_sharing: int  # the number of runs if no two table cells shared a run
-    scale: MachineSpeeds
+    speeds: MachineSpeeds
 
     @property
     def missing(self) -> tuple[PlannedRun, ...]:
@@ -92,7 +92,7 @@ class Plan:
         return tuple(run for run in self.runs if not run.finished and run.status != "unreadable")
 
     @property
-    def shared(self) -> int:
+    def runs_saved_by_sharing(self) -> int:
         """Return how many runs are avoided because several table cells need the same run."""
         return self.runs_before_sharing - len(self.runs)
 
@@ -101,13 +101,13 @@ class Plan:
         """Return the specs of all runs and of the encoders that they evaluate, by key."""
         return {**self.subjects, **{run.key: run.spec for run in self.runs}}
 
-    def stored(self) -> list[DatasetFootprint]:
+    def dataset_footprints(self) -> list[DatasetFootprint]:
         """Return the disk space and CPU cores for each way of storing the photographs of unfinished pretrainings.
 
         Return an empty list if no unfinished pretraining uses photographs.
         """
         known = read_network_costs().photographs
-        taken = [run.images_s for run in self.missing if run.spec.pretrains and run.dataset in known]
+        taken = [run.images_per_s for run in self.missing if run.spec.pretrains and run.dataset in known]
         return [
             DatasetFootprint(
                 dataset=name,
@@ -118,7 +118,7 @@ class Plan:
             if taken
         ]
 
-    def without(self, datasets: Collection[str]) -> Plan:
+    def without_datasets(self, datasets: Collection[str]) -> Plan:
         """Return the plan without the unfinished runs that use these datasets."""
         lost = {run.key for run in self.missing if run.dataset in datasets}
         runs = tuple(run for run in self.runs if run.key not in lost)
@@ -128,7 +128,7 @@ class Plan:
         """Return the keys of all runs and of the encoders that they evaluate."""
         return set(self.specs)
 
-    def labels(self) -> dict[str, dict[str, str]]:
+    def mlflow_tags(self) -> dict[str, dict[str, str]]:
         """Return the MLflow tags by which a user can find each run, such as `table.5b` = `byol`, and the run's name.
 
         The name consists of the first cell that needs the run, the seed and the kind: `table5b/byol/seed0/pretrain`.

@@ -26,21 +26,21 @@ class RunSnapshot:
 
     run: PlannedRun
     status: str
-    seen: RunProgress | None
+    progress: RunProgress | None
 
     @property
-    def share(self) -> float:
+    def fraction_done(self) -> float:
         if self.status in FINISHED_STATES:
             return 1.0
         if self.status == "missing":  # a retired run starts again, so its old progress does not count
             return 0.0
-        return self.seen.done / self.seen.total if self.seen and self.seen.total else 0.0
+        return self.progress.done / self.progress.total if self.progress and self.progress.total else 0.0
 
     @property
     def eta_s(self) -> float | None:
-        if self.seen is None or self.seen.updates_per_s <= 0:
+        if self.progress is None or self.progress.updates_per_s <= 0:
             return None
-        return (self.seen.total - self.seen.done) / self.seen.updates_per_s
+        return (self.progress.total - self.progress.done) / self.progress.updates_per_s
 
 
 def stall_timeout_s(seen: RunProgress) -> float:
@@ -115,7 +115,7 @@ class ProgressPoller:
         for key in unfinished if everything else heapq.nsmallest(RUNS_PER_POLL, unfinished, self._turn):
             self._read[key] = self._looks
             line = self._lines[key] = _read_snapshot(self._lines[key].run, self._runs)
-            done = line.seen.done if line.seen else 0
+            done = line.progress.done if line.progress else 0
             if line.status != "running" or self._moved.get(key, (-1, 0.0))[0] != done:
                 self._moved[key] = done, time.monotonic()
         return self.lines()
@@ -124,11 +124,16 @@ class ProgressPoller:
         """Report each run that makes no more updates, for example because its node is frozen, but only once."""
         for key, (done, since) in self._moved.items():
             line, still_s = self._lines[key], time.monotonic() - since
-            if line.status != "running" or key in self._reported or line.seen is None or line.seen.updates_per_s <= 0:
+            if (
+                line.status != "running"
+                or key in self._reported
+                or line.progress is None
+                or line.progress.updates_per_s <= 0
+            ):
                 continue
-            if done < line.seen.total and still_s > stall_timeout_s(line.seen):
+            if done < line.progress.total and still_s > stall_timeout_s(line.progress):
                 self._reported.add(key)
-                usual = f"{1 / line.seen.updates_per_s:.2g} s"
+                usual = f"{1 / line.progress.updates_per_s:.2g} s"
                 problem = f"no update for {format_duration(still_s)}, although an update usually takes {usual}"
                 yield f"{run_title(line.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
 

@@ -53,7 +53,7 @@ class Site:
         return replace(self, home=home, tracking_uri=_local_tracking_uri(home))
 
     @property
-    def ray(self) -> Path:
+    def ray_folder(self) -> Path:
         """Return the folder for Ray's files during a sweep, which must be on storage that every node can read."""
         return self.home / "ray"
 

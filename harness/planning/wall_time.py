@@ -31,26 +31,26 @@ class GpuAllocation:
     gpus: int
     gpus_per_run: int = 1
     workers: Mapping[str, int] = field(default_factory=dict)
-    recomputing: Collection[str] = ()
+    recomputing_runs: Collection[str] = ()
 
     def __post_init__(self) -> None:
         if self.gpus < self.gpus_per_run:
             by = "--gpus-per-run or HARNESS_WORKERS"
             raise ConfigError(f"--gpus {self.gpus}: each run uses {self.gpus_per_run}, set by {by}; give more GPUs")
 
-    def devices_of(self, run: PlannedRun) -> int:
+    def device_count(self, run: PlannedRun) -> int:
         """Return the number of devices that work on a run."""
         return self.workers.get(run.key, self.gpus_per_run)
 
-    def hours_of(self, run: PlannedRun) -> float:
+    def run_hours(self, run: PlannedRun) -> float:
         """Return how many hours a run takes from its start to its end.
 
         If several devices share the images of an update, each of them waits for the batch statistics and gradients of
         the others.
         """
-        devices = self.devices_of(run)
+        devices = self.device_count(run)
         images = (run.spec.update_batch or math.inf) / devices
-        more = RECOMPUTATION_SLOWDOWN if run.key in self.recomputing else 1.0
+        more = RECOMPUTATION_SLOWDOWN if run.key in self.recomputing_runs else 1.0
         return run.cost.device_hours / devices * more * (1 + SYNC_OVERHEAD_IMAGES / images if devices > 1 else 1.0)
 
 
@@ -75,7 +75,7 @@ def simulate_schedule(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> lis
         for key in keys:
             followers[key].append(number)
     ready = [number for number, keys in enumerate(waits_for) if not keys]
-    devices = [cluster.devices_of(run) for run in todo]
+    devices = [cluster.device_count(run) for run in todo]
     going: list[tuple[float, int]] = []
     times = [(0.0, 0.0)] * len(todo)
     now, free = 0.0, cluster.gpus
@@ -83,7 +83,7 @@ def simulate_schedule(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> lis
         while ready and devices[ready[0]] <= free:
             number = heapq.heappop(ready)
             free -= devices[number]
-            times[number] = now, now + cluster.hours_of(todo[number])
+            times[number] = now, now + cluster.run_hours(todo[number])
             heapq.heappush(going, (times[number][1], number))
         now, number = heapq.heappop(going)
         free += devices[number]

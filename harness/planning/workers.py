@@ -40,20 +40,22 @@ def choose_worker_counts(
         check_no_bfloat16(todo)
     planned = {run.key: run for run in plan.runs}
     one = {run.key for run in todo if is_small_run(run, planned) and not (asked and run.spec.pretrains)}
-    if asked or not gpus.number:
+    if asked or not gpus.count:
         sizes = {run.key: [1 if run.key in one else asked or 1] for run in todo}
     else:
         sizes = {
-            run.key: [1] if run.key in one else _possible_worker_counts(run, plan.specs, gpus.number) for run in todo
+            run.key: [1] if run.key in one else _possible_worker_counts(run, plan.specs, gpus.count) for run in todo
         }
-    if gpus.number and gpus.memory_gb is not None:
+    if gpus.count and gpus.memory_gb is not None:
         sizes = {run.key: _counts_fitting_memory(run, plan.specs, sizes[run.key], gpus.memory_gb) for run in todo}
-    sizes = {key: _counts_filling_nodes(known, gpus.a_node) for key, known in sizes.items()}
+    sizes = {key: _counts_filling_nodes(known, gpus.per_node) for key, known in sizes.items()}
     fewest = {key: known[0] for key, known in sizes.items()}
     if all(len(known) == 1 for known in sizes.values()):
         return fewest
     return _minimize_wall_time(
-        todo, sizes, GpuAllocation(gpus.number, recomputing=runs_needing_recomputation(plan, fewest, gpus.memory_gb))
+        todo,
+        sizes,
+        GpuAllocation(gpus.count, recomputing_runs=runs_needing_recomputation(plan, fewest, gpus.memory_gb)),
     )
 
 

@@ -38,15 +38,15 @@ def resource_demands(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
     Raises ConfigError if runs cannot use these GPUs; see `choose_worker_counts`.
     """
     if gpus.memory_gb is None:  # no node reported the memory of its GPUs
-        gpus = replace(gpus, memory_gb=plan.scale.machine.memory_gb)
-    planned, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores
-    crowded = len(plan.missing) > gpus.number
+        gpus = replace(gpus, memory_gb=plan.speeds.machine.memory_gb)
+    planned, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores_per_gpu
+    crowded = len(plan.missing) > gpus.count
     demand_of = {}
     chosen = choose_worker_counts(plan, plan.missing, gpus, site.workers)
-    full = runs_needing_recomputation(plan, chosen, gpus.memory_gb) if gpus.number else ()
+    full = runs_needing_recomputation(plan, chosen, gpus.memory_gb) if gpus.count else ()
     for key, workers in chosen.items():
-        if workers > 1 or not gpus.number:
-            gpu = 1.0 if gpus.number else 0.0
+        if workers > 1 or not gpus.count:
+            gpu = 1.0 if gpus.count else 0.0
             demand_of[key] = ResourceDemand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in full)
         else:
             small = crowded and is_small_run(planned[key], planned)
@@ -64,7 +64,7 @@ class RehearsedRuns:
     """
 
     plan: Plan
-    stand_ins: Mapping[str, str]
+    full_run_keys: Mapping[str, str]
 
     def demands(self, site: Site, gpus: ClusterGpus) -> dict[str, ResourceDemand]:
         """Return the resources for each short run of a rehearsal: those that the corresponding full run will need.
@@ -73,7 +73,7 @@ class RehearsedRuns:
         """
         anew = replace(self.plan, runs=tuple(replace(run, status="missing") for run in self.plan.runs))
         asked = resource_demands(anew, site, gpus) | resource_demands(self.plan, site, gpus)
-        return {short: asked[run] for short, run in self.stand_ins.items() if run in asked}
+        return {short: asked[run] for short, run in self.full_run_keys.items() if run in asked}
 
 
 def summarize_demands(demands: Collection[ResourceDemand]) -> str:

@@ -49,7 +49,7 @@ class DriverOutcome:
     skipped: tuple[PlannedRun, ...]
     reasons: dict[str, str]  # the reason of the last failure for each run that is not tried again, by its key
     start_s: float
-    sweep_s: float
+    execution_s: float
     gpus: ClusterGpus
 
 
@@ -93,9 +93,9 @@ def execute_plan(
         _write_specs(plan, site.runs)
         attempts = RetryCounter(site.runs, rehearsed is not None, say)
         sweep_started = time.monotonic()
-        site.ray.mkdir(parents=True, exist_ok=True)
+        site.ray_folder.mkdir(parents=True, exist_ok=True)
         with ExitStack() as held:
-            scratch = held.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray))
+            scratch = held.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray_folder))
             stop = Path(scratch) / "stop"
             scheduler = Scheduler(
                 plan.missing,

@@ -51,7 +51,7 @@ def test_runs_that_fit_on_no_node_are_reported(plan: Plan, here: Site) -> None:
 
 def test_a_login_node_without_a_gpu(plan: Plan, here: Site) -> None:
     """Check that a login node without a GPU gives a warning rather than "every run fits"."""
-    planned = replace(plan, scale=replace(plan.scale, machine=find_machine("a100", "here")))
+    planned = replace(plan, speeds=replace(plan.speeds, machine=find_machine("a100", "here")))
     found = check_runs_fit(planned, here, [{"CPU": 4.0}])
     assert (found.state, "no GPU found" in found.found) == ("warn", True)
 

@@ -110,7 +110,7 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     todo = graph.to_run(graph.specs)
     assert {run.key for run in plan.runs} == set(graph.specs)
     assert len(plan.runs) == len(graph.specs)
-    assert plan.shared == graph.asked - len(graph.specs)
+    assert plan.runs_saved_by_sharing == graph.asked - len(graph.specs)
     assert {run.key for run in plan.missing} == todo
     assert total_device_hours(plan.missing) == pytest.approx(graph.hours(todo), rel=1e-9)
     assert kept_disk_bytes(plan.missing) == graph.kept_bytes(todo)
@@ -120,9 +120,9 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
         assert one.table == name
         assert {run.key for run in one.runs} == graph.tables[name]
         assert {run.key for run in one.missing} == own
-        assert {run.key for run in one.beyond} == own - before
+        assert {run.key for run in one.additional} == own - before
         assert total_device_hours(one.missing) == pytest.approx(graph.hours(own), rel=1e-9)
-        assert total_device_hours(one.beyond) == pytest.approx(graph.hours(own - before), rel=1e-9)
+        assert total_device_hours(one.additional) == pytest.approx(graph.hours(own - before), rel=1e-9)
         before |= own
     assert before == todo
 
@@ -130,7 +130,7 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
 def test_all_tables_at_the_paper_s_scale() -> None:
     """Check the plan of all tables against a simple count of their runs."""
     plan, graph = planned(tables())
-    assert plan.shared > 0
+    assert plan.runs_saved_by_sharing > 0
     check(list(tables()), plan, graph)
 
 
@@ -164,21 +164,21 @@ def test_a_budget_buys_the_cheapest_table_first(situation: tuple[list[str], dict
     purchase = select_within_budget(plan, names, budget)
     paid: set[str] = set()
     left = list(names)
-    for one in purchase.bought:
+    for one in purchase.affordable:
         prices = {name: graph.hours(graph.to_run(graph.tables[name]) - paid) for name in left}
-        assert total_device_hours(one.beyond) == pytest.approx(prices[one.table], rel=1e-9)
+        assert total_device_hours(one.additional) == pytest.approx(prices[one.table], rel=1e-9)
         assert prices[one.table] == pytest.approx(min(prices.values()), rel=1e-9)
         paid |= graph.to_run(graph.tables[one.table])
         left.remove(one.table)
     assert {run.key for run in purchase.runs} == paid
     assert total_device_hours(purchase.runs) <= budget
-    assert purchase.over == pytest.approx(budget - graph.hours(paid), rel=1e-6, abs=1e-6)
-    assert sorted(one.table for one in purchase.left) == sorted(left)
-    for one in purchase.left:
-        assert total_device_hours(one.beyond) == pytest.approx(
+    assert purchase.remaining_hours == pytest.approx(budget - graph.hours(paid), rel=1e-6, abs=1e-6)
+    assert sorted(one.table for one in purchase.unaffordable) == sorted(left)
+    for one in purchase.unaffordable:
+        assert total_device_hours(one.additional) == pytest.approx(
             graph.hours(graph.to_run(graph.tables[one.table]) - paid), rel=1e-9
         )
-        assert total_device_hours(one.beyond) + total_device_hours(purchase.runs) > budget
+        assert total_device_hours(one.additional) + total_device_hours(purchase.runs) > budget
 
 
 def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
@@ -207,7 +207,7 @@ def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[in
     }
     affordable = {chosen for chosen, one in price.items() if one <= budget}
     purchase = select_within_budget(made_up(named, costs), list(named), budget)
-    bought = tuple(name for name in named if name in {one.table for one in purchase.bought})
+    bought = tuple(name for name in named if name in {one.table for one in purchase.affordable})
     assert bought in affordable
     assert not [chosen for chosen in affordable if set(bought) < set(chosen)]
     if sum(map(len, wants)) == len(set().union(*wants)):
@@ -217,5 +217,5 @@ def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[in
 def test_equally_cheap_tables_are_bought_in_order() -> None:
     """Check that equally cheap tables are selected in the requested order, so that plans are reproducible."""
     plan = made_up({"a": {0}, "b": {1}, "c": {2}, "d": {0, 3}}, [2, 2, 1, 1])
-    assert [one.table for one in select_within_budget(plan, ["a", "b", "c", "d"], 4).bought] == ["c", "a", "d"]
-    assert [one.table for one in select_within_budget(plan, ["b", "a", "c", "d"], 5).bought] == ["c", "b", "a"]
+    assert [one.table for one in select_within_budget(plan, ["a", "b", "c", "d"], 4).affordable] == ["c", "a", "d"]
+    assert [one.table for one in select_within_budget(plan, ["b", "a", "c", "d"], 5).affordable] == ["c", "b", "a"]

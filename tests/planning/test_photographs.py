@@ -24,9 +24,9 @@ def test_imagenet_on_h100s(runs: RunsFolder) -> None:
     network, processes a third more images; the plan reports the number of cores that SimCLR needs.
     """
     plan = plan_of(runs, "imagenet")
-    byol = plan.runs[0].images_s
+    byol = plan.runs[0].images_per_s
     assert byol == pytest.approx(0.85 * 2446, rel=0.02)
-    original, *smaller = plan.stored()
+    original, *smaller = plan.dataset_footprints()
     assert original.dataset == "imagenet"
     assert original.cores_a_gpu == pytest.approx(4 / 3 * byol / 660, rel=0.02)
     assert original.disk_bytes == pytest.approx(150e9, rel=0.01)
@@ -38,4 +38,4 @@ def test_imagenet_on_h100s(runs: RunsFolder) -> None:
 def test_datasets_in_memory_are_not_listed(runs: RunsFolder) -> None:
     """Check that the plan lists no disk space or CPU cores for the digits dataset, which fits in memory."""
     assert read_network_costs().photographs
-    assert plan_of(runs, "laptop").stored() == []
+    assert plan_of(runs, "laptop").dataset_footprints() == []

@@ -103,7 +103,7 @@ def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells:
     """Check that a run's MLflow tags name each table and all of its cells that use the run, and its first cell."""
     again = replace(two_cells.members[0], cell="baseline")
     plan = planned(replace(two_cells, members=(*two_cells.members, again)))
-    assert plan.labels()[again.subject_key] == {
+    assert plan.mlflow_tags()[again.subject_key] == {
         "harness.profile": "laptop",
         "mlflow.runName": "table5b/byol/seed0/pretrain",
         "table.5b": "byol,baseline",
@@ -124,9 +124,9 @@ def test_a_plan_without_some_datasets(planned: Planning, write: Writing) -> None
     cell = next(member for member in table.members if member.cell == "linear_byol_dtd")
     write(cell.evaluation, "done")
     whole = planned(table)
-    rest = whole.without({"dtd-stand-in", "pets-stand-in"})
+    rest = whole.without_datasets({"dtd-stand-in", "pets-stand-in"})
     gone = [run for run in whole.runs if run not in rest.runs]
     assert {run.dataset for run in gone} == {"dtd-stand-in", "pets-stand-in"}
     assert [run.key for run in rest.runs if run.dataset in ("dtd-stand-in", "pets-stand-in")] == [cell.evaluation_key]
     assert len(gone) == 2 * (2 + 3 * 3) - 1, "regressions, candidates and choices of two columns, but for what is done"
-    assert rest.shared == whole.shared
+    assert rest.runs_saved_by_sharing == whole.runs_saved_by_sharing

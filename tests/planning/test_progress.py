@@ -30,11 +30,11 @@ def test_progress_and_eta_of_a_run(planned: Planning, two_cells: Expansion) -> N
     """Check the progress and ETA of a run: 300 of 400 updates at 2 per second leave 50 seconds."""
     run = planned(two_cells).runs[0]
     line = RunSnapshot(run, "interrupted", seen(300, 400, 2.0))
-    assert (line.share, line.eta_s) == (0.75, 50.0)
-    assert RunSnapshot(run, "done", None).share == 1.0
-    assert RunSnapshot(run, "diverged", seen(3, 400, 1.0)).share == 1.0
-    assert RunSnapshot(run, "missing", seen(400, 400, 1.0)).share == 0.0, "a retired run starts again at 0"
-    assert (RunSnapshot(run, "missing", None).share, RunSnapshot(run, "missing", None).eta_s) == (0.0, None)
+    assert (line.fraction_done, line.eta_s) == (0.75, 50.0)
+    assert RunSnapshot(run, "done", None).fraction_done == 1.0
+    assert RunSnapshot(run, "diverged", seen(3, 400, 1.0)).fraction_done == 1.0
+    assert RunSnapshot(run, "missing", seen(400, 400, 1.0)).fraction_done == 0.0, "a retired run starts again at 0"
+    assert (RunSnapshot(run, "missing", None).fraction_done, RunSnapshot(run, "missing", None).eta_s) == (0.0, None)
     assert RunSnapshot(run, "interrupted", seen(0, 400, 0.0)).eta_s is None
 
 
@@ -73,7 +73,7 @@ def test_the_view_reads_the_state_of_runs_from_disk(
     )
     found = read_snapshots(plan, runs)
     assert [line.status for line in found] == ["interrupted", *["missing"] * 4]
-    assert found[0].seen is not None
+    assert found[0].progress is not None
 
 
 def test_each_look_reads_few_runs(planned: Planning, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:

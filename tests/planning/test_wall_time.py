@@ -97,7 +97,7 @@ def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[PlannedRun], pl
 def test_bounds_of_list_scheduling(todo: list[PlannedRun], places: int, per_run: int, rest: int) -> None:
     """Check the predicted time against lower bounds (longest chain, work per slot) and Graham's upper bound."""
     cluster = GpuAllocation(places * per_run + min(rest, per_run - 1), per_run)
-    hours = {run.key: cluster.hours_of(run) for run in todo}
+    hours = {run.key: cluster.run_hours(run) for run in todo}
     chains: dict[str, float] = {}
     for run in todo:  # each run comes after the runs that it depends on
         chains[run.key] = hours[run.key] + max((chains.get(key, 0.0) for key in run.spec.needs), default=0.0)

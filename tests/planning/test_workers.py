@@ -77,13 +77,14 @@ def test_the_choice_against_exhaustive_search(
 
     def ends(widths: Iterable[int]) -> float:
         workers = {key: width for keys, width in zip(forms.values(), widths, strict=True) for key in keys}
-        return wall_hours(plan.missing, GpuAllocation(gpus, workers=workers, recomputing=saving))
+        return wall_hours(plan.missing, GpuAllocation(gpus, workers=workers, recomputing_runs=saving))
 
     drawn = Random(0)
     few = math.prod(map(len, fit)) <= 1_000
     best = min(map(ends, product(*fit) if few else ([drawn.choice(one) for one in fit] for _ in range(1_000))))
     assert (
-        wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing=saving)) <= (1 + slack) * best + 1e-9
+        wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing_runs=saving))
+        <= (1 + slack) * best + 1e-9
     )
 
 
@@ -106,8 +107,8 @@ def test_a_run_stays_on_one_node_if_possible(planned: Planner) -> None:
     """Check that a run does not span nodes unless its memory requires it."""
     plan = planned(expand("5b", "imagenet", seeds=1))
     pretraining = next(run.key for run in plan.missing if run.kind == "pretrain")
-    assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 141, a_node=6))[pretraining] == 4
-    assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 80, a_node=6))[pretraining] == 8
+    assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 141, per_node=6))[pretraining] == 4
+    assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 80, per_node=6))[pretraining] == 8
 
 
 @pytest.mark.parametrize("table", ["5b", "16", "1b", "9"])
@@ -125,7 +126,7 @@ def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int
         saving = runs_needing_recomputation(plan, chosen, memory_gb)
         for run in plan.missing:
             assert peak_gpu_bytes(run.spec, specs, chosen[run.key], run.key in saving) <= memory_gb * 1e9
-        ends = wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing=saving))
+        ends = wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing_runs=saving))
         for each in (2**power for power in range(gpus.bit_length())):
             if all(peak_gpu_bytes(run.spec, specs, each) <= memory_gb * 1e9 for run in plan.missing):
                 assert ends <= wall_hours(plan.missing, GpuAllocation(gpus, each)) + 1e-9

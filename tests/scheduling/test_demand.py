@@ -93,7 +93,7 @@ def test_the_number_of_workers_without_settings(planned: Callable[..., Plan]) ->
     assert summarize_gpus([{"CPU": 2.0}]) == ClusterGpus(0)
     assert summarize_gpus([{"CPU": 4.0, "GPU": 8.0}]) == ClusterGpus(8)
     assert summarize_gpus([{"CPU": 64.0, "GPU": 4.0, GPU_MEMORY_KEY: 42.0}, *nodes]) == ClusterGpus(
-        12, 42.0, cores=12, a_node=4
+        12, 42.0, cores_per_gpu=12, per_node=4
     )
 
 
@@ -110,7 +110,7 @@ def test_bfloat16_on_an_old_gpu_is_refused_before_the_sweep(planned: Callable[..
 def test_the_memory_of_the_plan_s_machine_is_the_default(planned: Callable[..., Plan]) -> None:
     """Check that the GPU memory of the planned machine is assumed if no node reports its own GPU memory."""
     plan = planned(expand("5b", "imagenet", seeds=1, cell="byol"))
-    plan = replace(plan, scale=replace(plan.scale, machine=find_machine("a100", "here")))
+    plan = replace(plan, speeds=replace(plan.speeds, machine=find_machine("a100", "here")))
     asked = resource_demands(plan, Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri=""), ClusterGpus(8))
     assert max(one.workers for one in asked.values()) == 8
 
@@ -119,7 +119,7 @@ def test_a_rehearsal_requests_the_resources_of_the_real_runs(planned: Callable[.
     """Check that a rehearsal requests the GPUs of the real runs, so that it finds a lack of memory."""
     whole, once = expand("5b", "imagenet"), expand("5b", "imagenet", seeds=1)
     plan = planned(whole)
-    gpus = ClusterGpus(64, 80.0, cores=12)
+    gpus = ClusterGpus(64, 80.0, cores_per_gpu=12)
     site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
     short = rehearsed([once])
     asked = RehearsedRuns(plan, stand_ins(short, [once])).demands(site, gpus)
