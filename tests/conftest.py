@@ -35,12 +35,12 @@ from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import PREFIX, SqliteStore
-from tests.support import FAIR_RAY, copy_declarations, python_path
+from tests.support import RAY_TEST_ENVIRONMENT, copy_declarations, python_path
 
 if not torch.cuda.is_available():  # tests.support.accelerator pretends to be a GPU
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.
     import tests.support.accelerator  # noqa: F401
-os.environ |= FAIR_RAY  # tests and the processes that they start use these settings of Ray
+os.environ |= RAY_TEST_ENVIRONMENT  # tests and the processes that they start use these settings of Ray
 os.environ |= python_path(*filter(None, [os.environ.get("PYTHONPATH")]))
 # Python looks for garbage after every 700 new objects, which slows down the imports of all test files.
 gc.set_threshold(50_000)

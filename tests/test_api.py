@@ -29,7 +29,7 @@ from harness.specs.run_key import plain
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
-from tests.support.checkout import with_golden_home
+from tests.support.checkout import checkout_with_golden_home
 
 ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d25a451259054"
 
@@ -37,7 +37,7 @@ ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a HARNESS_HOME in which only seed 0 of the cell `byol` in Table 5b has finished."""
-    made = with_golden_home(tmp_path)
+    made = checkout_with_golden_home(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(made.root))
     monkeypatch.setenv("HARNESS_HOME", str(made.home))
     return made.home

@@ -20,7 +20,7 @@ from packaging.utils import canonicalize_name
 
 import harness
 from harness.tracking.git_commit import current_commit
-from tests.support import CHECKOUT, FAIR_RAY, copy_declarations, python_path
+from tests.support import CHECKOUT, RAY_TEST_ENVIRONMENT, copy_declarations, python_path
 
 BUILD = "import sys; from setuptools.build_meta import build_wheel; build_wheel(sys.argv[1])"
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")
@@ -133,7 +133,9 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
 def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> None:
     """Check that the extra `all` names every package that a sweep needs, from the training to the page."""
     ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE", "PYTHON", "VIRTUAL_ENV")
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)} | FAIR_RAY
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith(ours)
+    } | RAY_TEST_ENVIRONMENT
 
     def execute(*words: str | Path) -> None:
         done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)

@@ -1,18 +1,17 @@
 """Test the whole pipeline on small runs through the command line: YAML, Ray, training, MLflow and the table."""
 
 from __future__ import annotations
-
-import csv
-import json
-import signal
-import subprocess
-
-import pytest
-
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
-from tests.support.checkout import CELLS, Checkout, edited
+from tests.support.checkout import CELLS
+from tests.support.checkout import Checkout
+from tests.support.checkout import edit_yaml
 from tests.support.processes import Child
+import csv
+import json
+import pytest
+import signal
+import subprocess
 
 pytestmark = [pytest.mark.ray, pytest.mark.timeout(1200)]
 WILD = "wild"
@@ -22,9 +21,9 @@ WILD = "wild"
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     """Return a copy of the project's YAML files in which one training of Table 5b diverges; all tests here share it."""
     made = Checkout(tmp_path_factory.mktemp("chain"))
-    with edited(made.root / "experiments" / "tables" / "table5b.yaml") as table:
+    with edit_yaml(made.root / "experiments" / "tables" / "table5b.yaml") as table:
         table["cells"].append({"id": WILD, "set": {"optimizer.base_lr": 1.0e30}})
-    with edited(made.root / "tables" / "table5b.yaml") as layout:
+    with edit_yaml(made.root / "tables" / "table5b.yaml") as layout:
         layout["rows"].append({"cell": WILD})
     for profile in (made.root / "experiments" / "profiles").iterdir():
         if profile.stem != "laptop":  # `export-results` would plan all tables for each of them

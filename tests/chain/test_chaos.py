@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.programs.postgres import WITHOUT, find_postgres
+from tests.support.programs.postgres import NO_POSTGRES_REASON, find_postgres
 from tests.support.stress.chaos import Chaos
 from tests.support.stress.sweep_faults import Fault
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.ray]
 
 @pytest.mark.server
 @pytest.mark.timeout(1200)
-@pytest.mark.skipif(find_postgres() is None, reason=WITHOUT)
+@pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)
 def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
     """Check that a sweep is unaffected when processes are killed or frozen, and when a checkpoint is damaged."""
     said: list[str] = []

@@ -5,17 +5,16 @@ tests/golden/home/small.tar.gz holds two finished runs of Table 5b, a pretrainin
 """
 
 from __future__ import annotations
-
-from pathlib import Path
-
-import pytest
-
 from harness.config.expand import expand
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
-from tests.support.checkout import Checkout, as_before, with_golden_home
+from pathlib import Path
+from tests.support.checkout import Checkout
+from tests.support.checkout import checkout_with_golden_home
+from tests.support.checkout import csv_matches_golden
+import pytest
 
 UPDATES = 20
 REPORT = ("report", "table5b", "--seeds", "1")
@@ -24,7 +23,7 @@ REPORT = ("report", "table5b", "--seeds", "1")
 @pytest.fixture
 def checkout(tmp_path: Path) -> Checkout:
     """Return a copy of the current YAML files, together with the results folder that the earlier version wrote."""
-    return with_golden_home(tmp_path)
+    return checkout_with_golden_home(tmp_path)
 
 
 def test_tables_and_runs_of_earlier_code(checkout: Checkout, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -32,7 +31,7 @@ def test_tables_and_runs_of_earlier_code(checkout: Checkout, data: Path, monkeyp
     built = checkout.root / "tables" / "built" / "laptop" / "table5b.csv"
     reported = checkout.harness(*REPORT)
     assert (reported.returncode, reported.stderr) == (0, "")
-    assert as_before(built, checkout.home / "table5b.csv")
+    assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
     mlflow = f"sqlite:///{checkout.home / 'mlflow.db'}"
     alone = checkout.harness(*REPORT, "--from", mlflow, HARNESS_HOME=str(checkout.elsewhere / "new"))

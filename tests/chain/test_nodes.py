@@ -28,8 +28,8 @@ from harness.tracking.lease import read_lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from tests.support import RAY_HEAD, python_path
-from tests.support.checkout import Checkout, edited
+from tests.support import RAY_HEAD_OPTIONS, python_path
+from tests.support.checkout import Checkout, edit_yaml
 from tests.support.planted_faults import assert_rehearsal_finds
 from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks
@@ -54,7 +54,7 @@ def other_code(tmp_path_factory: pytest.TempPathFactory) -> str:
 def cluster(other_code: str) -> Iterator[Cluster]:
     """Start a Ray cluster of one worker node and a head that executes no runs."""
     environment = python_path(other_code)
-    whole = Cluster(initialize_head=True, head_node_args=RAY_HEAD | {"env_vars": environment})
+    whole = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS | {"env_vars": environment})
     whole.add_node(num_cpus=2, env_vars=environment)
     yield whole
     whole.shutdown()
@@ -64,7 +64,7 @@ def cluster(other_code: str) -> Iterator[Cluster]:
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     """Return YAML files for a table with one pretraining, and evaluations of its encoder and an untrained encoder."""
     made = Checkout(tmp_path_factory.mktemp("nodes"), epochs=4, cells={"byol": {}}, pause_s=0.2)
-    with edited(made.root / "experiments" / "profiles" / "laptop.yaml") as profile:
+    with edit_yaml(made.root / "experiments" / "profiles" / "laptop.yaml") as profile:
         profile["untrained"] = True
     return made
 
@@ -298,7 +298,7 @@ def rank_main(_rank: int, key: str, place: RunContext) -> None:
 def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> None:
     """Check that a run gets back the CPUs that Ray Train's dead controller had reserved; the cluster has no others."""
     checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
-    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
+    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
     command = checkout.command(*COMMAND, **reaching(nodes), HARNESS_WORKERS="2")
     try:
         nodes.add_node(num_cpus=2)
@@ -318,7 +318,7 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
 def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
     """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
     checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
-    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
+    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
     command = checkout.command(*COMMAND, **reaching(nodes))
     try:
         nodes.add_node(num_cpus=1)

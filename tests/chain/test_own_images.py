@@ -1,14 +1,14 @@
 """Execute a pretraining and every evaluation of classes on a folder of own images."""
 
 from __future__ import annotations
-
-from pathlib import Path
-
-import pytest
-
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.data.raw_files.synthetic import encode_jpeg
+from harness.data.raw_files.synthetic import generate_picture
+from harness.data.raw_files.synthetic import write_file
 from harness.tracking.runs_folder import RunsFolder
-from tests.support.checkout import Checkout, edited
+from pathlib import Path
+from tests.support.checkout import Checkout
+from tests.support.checkout import edit_yaml
+import pytest
 
 TESTED = {
     "linear_imagenet": "linear_imagenet.top1",
@@ -24,10 +24,10 @@ TESTED = {
 def test_every_evaluation_learns_own_classes(tmp_path: Path) -> None:
     """Check that each evaluation scores three own classes clearly above guessing, and that no run uses other data."""
     checkout = Checkout(tmp_path, cells={name: {"data.dataset": "mine"} for name in TESTED})
-    with edited(checkout.root / "experiments" / "tables" / "table5b.yaml") as table:
+    with edit_yaml(checkout.root / "experiments" / "tables" / "table5b.yaml") as table:
         for cell in table["cells"]:
             cell |= {"evaluation": cell["id"], "evaluate": {"data.dataset": "mine"}}
-    with edited(checkout.root / "experiments" / "profiles" / "laptop.yaml") as profile:
+    with edit_yaml(checkout.root / "experiments" / "profiles" / "laptop.yaml") as profile:
         profile["linear"]["epochs"] = {"value": 40}
     for number in range(240):
         write_file(

@@ -12,30 +12,30 @@ from pathlib import Path
 import pytest
 
 from harness.tracking.metric_log import MetricLog
-from tests.support import CHECKOUT, FAIR_RAY, python_path
+from tests.support import CHECKOUT, RAY_TEST_ENVIRONMENT, python_path
 from tests.support.checkout import CELLS, Checkout
-from tests.support.programs.slurm import Slurm, end_all_with, processes_with
+from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with
 
 SCRIPT = "shared.sbatch"
 
 
 @pytest.fixture
-def slurm(tmp_path: Path) -> Iterator[Slurm]:
+def slurm(tmp_path: Path) -> Iterator[FakeSlurm]:
     """Return a simulated SLURM with two nodes; afterwards, end the processes that a failed test has left running."""
-    yield Slurm(tmp_path / "slurm")
-    end_all_with(str(tmp_path / "slurm"))
+    yield FakeSlurm(tmp_path / "slurm")
+    kill_processes_with(str(tmp_path / "slurm"))
 
 
 def environment(home: Path) -> dict[str, str]:
     """Return the environment variables of the user who submits the job."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("HARNESS_", "RAY_", "SLURM_"))}
-    return kept | FAIR_RAY | python_path(CHECKOUT) | {"HARNESS_HOME": str(home)}
+    return kept | RAY_TEST_ENVIRONMENT | python_path(CHECKOUT) | {"HARNESS_HOME": str(home)}
 
 
 @pytest.mark.soak
 @pytest.mark.ray
 @pytest.mark.timeout(1200)
-def test_a_stopped_job_is_requeued_and_completes_the_table(slurm: Slurm, tmp_path: Path) -> None:
+def test_a_stopped_job_is_requeued_and_completes_the_table(slurm: FakeSlurm, tmp_path: Path) -> None:
     """Check that a job that receives SIGTERM is requeued and then completes the table on both nodes.
 
     SLURM sends SIGTERM before the time limit. The stopped job must leave no process running.

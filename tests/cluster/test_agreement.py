@@ -10,13 +10,20 @@ import pytest
 
 from harness.core.signals import GRACE_SECONDS
 from tests.support import CHECKOUT
-from tests.support.cluster_files import DOCKER, documents, locked, one, pod_templates, stages
+from tests.support.cluster_files import (
+    DOCKER_FOLDER,
+    dockerfile_stages,
+    find_manifest,
+    locked_version,
+    pod_templates,
+    read_yaml_documents,
+)
 
 TEMPLATES = pod_templates()
-SITE: dict[str, str] = one("ConfigMap", "site")["data"]
+SITE: dict[str, str] = find_manifest("ConfigMap", "site")["data"]
 RAY_CLUSTERS: list[dict[str, Any]] = [
-    one("RayCluster", "byol")["spec"],
-    one("RayJob", "table5b")["spec"]["rayClusterSpec"],
+    find_manifest("RayCluster", "byol")["spec"],
+    find_manifest("RayJob", "table5b")["spec"]["rayClusterSpec"],
 ]
 
 
@@ -27,7 +34,7 @@ def _container(name: str) -> dict[str, Any]:
 
 def _images() -> set[str]:
     """Return the container images that the Kubernetes manifests and the compose file use."""
-    (compose,) = documents(DOCKER / "compose.yaml")
+    (compose,) = read_yaml_documents(DOCKER_FOLDER / "compose.yaml")
     used = {container["image"] for each in TEMPLATES.values() for container in each["spec"]["containers"]}
     return used | {service["image"] for service in compose["services"].values()}
 
@@ -39,7 +46,7 @@ def test_raycluster_and_rayjob_describe_the_same_cluster() -> None:
 
 def test_the_manifests_name_the_locked_version_of_ray() -> None:
     """Check that the manifests name the locked version of Ray, since nodes of different versions cannot communicate."""
-    assert RAY_CLUSTERS[0]["rayVersion"] == locked("ray")
+    assert RAY_CLUSTERS[0]["rayVersion"] == locked_version("ray")
 
 
 def test_images_have_the_version_of_the_project() -> None:
@@ -65,28 +72,28 @@ def test_only_pods_with_gpus_use_the_cuda_image() -> None:
 
 def test_compose_and_kubernetes_start_the_same_server() -> None:
     """Check that compose and Kubernetes start MLflow's server with the same arguments, port and accounts database."""
-    (compose,) = documents(DOCKER / "compose.yaml")
+    (compose,) = read_yaml_documents(DOCKER_FOLDER / "compose.yaml")
     mlflow = _container("Deployment/mlflow/template")
     assert mlflow["args"] == compose["services"]["mlflow"]["command"]
     port = mlflow["ports"][0]["containerPort"]
     assert f"--port={port}" in mlflow["args"]
-    assert one("Service", "mlflow")["spec"]["ports"][0]["port"] == port
+    assert find_manifest("Service", "mlflow")["spec"]["ports"][0]["port"] == port
     assert SITE["MLFLOW_TRACKING_URI"] == f"http://mlflow:{port}"
-    assert one("NetworkPolicy", "mlflow")["spec"]["ingress"][0]["ports"] == [{"port": port}]
+    assert find_manifest("NetworkPolicy", "mlflow")["spec"]["ingress"][0]["ports"] == [{"port": port}]
     environment = {variable["name"]: variable.get("value", "") for variable in mlflow["env"]}
     assert f"mlflow:{port}" in environment["MLFLOW_SERVER_ALLOWED_HOSTS"].split(","), (
         "the server must accept the host name that the harness uses"
     )
     assert environment.keys() == compose["services"]["mlflow"]["environment"].keys()
-    (script,) = one("ConfigMap", "accounts-database")["data"].values()
+    (script,) = find_manifest("ConfigMap", "accounts-database")["data"].values()
     assert script == compose["configs"]["accounts_database"]["content"]
     database = script.removeprefix("CREATE DATABASE ").removesuffix(";")
-    assert f"database_uri = postgresql+psycopg2:///{database}\n" in (DOCKER / "accounts.ini").read_text()
+    assert f"database_uri = postgresql+psycopg2:///{database}\n" in (DOCKER_FOLDER / "accounts.ini").read_text()
 
 
 def test_the_user_id_of_the_image() -> None:
     """Check that pods run as the user of their image, and that the user's group may write to their volumes."""
-    (user,) = (rest for word, rest in stages()["runtime"] if word == "USER")
+    (user,) = (rest for word, rest in dockerfile_stages()["runtime"] if word == "USER")
     for template in TEMPLATES.values():
         if any("registry.example" in container["image"] for container in template["spec"]["containers"]):
             person = template["spec"]["securityContext"]
@@ -103,7 +110,7 @@ def test_the_harness_reads_the_settings_of_the_site() -> None:
         mounts = {mount["mountPath"] for mount in _container(f"RayJob/table5b/{part}")["volumeMounts"]}
         assert {SITE["HARNESS_HOME"], SITE["HARNESS_DATA"], "/dev/shm"} <= mounts
     assert SITE["HARNESS_SCRATCH"] in mounts, "the scratch folder must be mounted where runs are executed"
-    image = dict(re.findall(r"(\w+)=(\S+)", dict(stages()["runtime"])["ENV"]))
+    image = dict(re.findall(r"(\w+)=(\S+)", dict(dockerfile_stages()["runtime"])["ENV"]))
     assert (image["HARNESS_HOME"], image["HARNESS_DATA"]) == (SITE["HARNESS_HOME"], SITE["HARNESS_DATA"])
     built = f"{image['HARNESS_ROOT']}/tables/built"
     kept = [mount for mount in _container("RayJob/table5b/head")["volumeMounts"] if mount["mountPath"] == built]
@@ -138,7 +145,7 @@ def test_a_pod_has_enough_time_to_save(part: str) -> None:
 def test_the_head_stops_its_jobs() -> None:
     """Check that the program that stops Ray jobs is in the head pod's image and connects to the dashboard's port."""
     _, program, address = _container("RayJob/table5b/head")["lifecycle"]["preStop"]["exec"]["command"]
-    copied = {rest for word, rest in stages()["build"] if word == "COPY"}
+    copied = {rest for word, rest in dockerfile_stages()["build"] if word == "COPY"}
     inside = program.removeprefix("/opt/harness/")
     assert f"{inside} {inside}" in copied
     assert (CHECKOUT / inside).exists()
@@ -148,7 +155,7 @@ def test_the_head_stops_its_jobs() -> None:
 
 def test_a_failed_job_is_retried() -> None:
     """Check that a failed job is retried on a new Ray cluster, and that its entry point is a harness command."""
-    job = one("RayJob", "table5b")["spec"]
+    job = find_manifest("RayJob", "table5b")["spec"]
     assert job["backoffLimit"] > 0
     assert job["shutdownAfterJobFinishes"] is True
     assert job["entrypoint"].startswith("harness run ")

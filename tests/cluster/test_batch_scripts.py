@@ -16,7 +16,7 @@ import pytest
 
 from harness.core.paths import project_root
 from tests.support.processes import Child
-from tests.support.programs.slurm import Slurm, end_all_with, processes_with, write_program
+from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with, write_program
 
 SCRIPTS = ("shared.sbatch", "exclusive.sbatch")
 # each test process uses a different job number, because the scripts derive ports from the job number
@@ -70,7 +70,7 @@ class Submitted:
     """A checkout with the batch scripts, the fake programs in its .venv, and a simulated SLURM."""
 
     def __init__(self, folder: Path) -> None:
-        self.root, self.home, self.slurm = folder / "root", folder / "home", Slurm(folder / "slurm")
+        self.root, self.home, self.slurm = folder / "root", folder / "home", FakeSlurm(folder / "slurm")
         (self.root / ".venv" / "bin").mkdir(parents=True)
         self.home.mkdir()
         (self.root / "cluster").symlink_to(project_root() / "cluster")
@@ -106,7 +106,7 @@ class Submitted:
 def submitted(tmp_path: Path) -> Iterator[Submitted]:
     """Return a checkout to submit jobs from; afterwards, end the processes that a failed test has left running."""
     yield Submitted(tmp_path)
-    end_all_with(str(tmp_path / "slurm"))
+    kill_processes_with(str(tmp_path / "slurm"))
 
 
 @pytest.mark.parametrize("script", SCRIPTS)

@@ -11,7 +11,7 @@ import jsonschema
 import pytest
 
 from tests.support import CHECKOUT
-from tests.support.cluster_files import DOCKER, documents
+from tests.support.cluster_files import DOCKER_FOLDER, read_yaml_documents
 
 SECRETS = {"POSTGRES_PASSWORD", "MLFLOW_ADMIN_PASSWORD", "MLFLOW_SECRET_KEY"}
 REQUIRED = re.compile(r"\$\{(\w+):\?[^}]+\}")
@@ -19,7 +19,7 @@ REQUIRED = re.compile(r"\$\{(\w+):\?[^}]+\}")
 
 @pytest.fixture(scope="module")
 def compose() -> dict[str, Any]:
-    (document,) = documents(DOCKER / "compose.yaml")
+    (document,) = read_yaml_documents(DOCKER_FOLDER / "compose.yaml")
     return document
 
 
@@ -45,7 +45,7 @@ def test_all_secrets_come_from_variables(compose: dict[str, Any]) -> None:
     assert asked == SECRETS
     command = " ".join(compose["services"]["mlflow"]["command"])
     assert not SECRETS & set(re.findall(r"\w+", command)), "every process can read a command line"
-    assert not re.search(r"://[^/ ]*@", command + (DOCKER / "accounts.ini").read_text()), (
+    assert not re.search(r"://[^/ ]*@", command + (DOCKER_FOLDER / "accounts.ini").read_text()), (
         "an address contains a password"
     )
 
@@ -74,7 +74,7 @@ def test_services_restart_and_report_their_health(compose: dict[str, Any]) -> No
         assert tag != "latest"
         assert service["volumes"]
     assert "healthcheck" in compose["services"]["postgresql"]
-    assert "HEALTHCHECK" in (DOCKER / "Dockerfile").read_text(), "the image of MLflow has its own health check"
+    assert "HEALTHCHECK" in (DOCKER_FOLDER / "Dockerfile").read_text(), "the image of MLflow has its own health check"
     assert compose["services"]["mlflow"]["depends_on"]["postgresql"] == {"condition": "service_healthy"}
     used = {volume.partition(":")[0] for service in compose["services"].values() for volume in service["volumes"]}
     assert used == set(compose["volumes"])
@@ -83,6 +83,6 @@ def test_services_restart_and_report_their_health(compose: dict[str, Any]) -> No
 def test_compose_builds_our_image(compose: dict[str, Any]) -> None:
     """Check that compose builds our image from the folder that the Dockerfile expects."""
     build = compose["services"]["mlflow"]["build"]
-    assert (DOCKER / build["context"]).resolve() == CHECKOUT
-    assert (CHECKOUT / build["dockerfile"]).resolve() == DOCKER / "Dockerfile"
-    assert f" AS {build['target']}\n" in (DOCKER / "Dockerfile").read_text()
+    assert (DOCKER_FOLDER / build["context"]).resolve() == CHECKOUT
+    assert (CHECKOUT / build["dockerfile"]).resolve() == DOCKER_FOLDER / "Dockerfile"
+    assert f" AS {build['target']}\n" in (DOCKER_FOLDER / "Dockerfile").read_text()

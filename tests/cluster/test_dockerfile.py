@@ -12,7 +12,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.support import CHECKOUT
-from tests.support.cluster_files import DOCKER, locked, stages
+from tests.support.cluster_files import DOCKER_FOLDER, dockerfile_stages, locked_version
 
 IMAGES = ("cpu", "cuda", "mlflow")
 PIN = re.compile(r"^([\w.-]+)==(\S+)", re.MULTILINE)
@@ -24,7 +24,7 @@ def _pins(path: Path) -> dict[str, str]:
 
 def _chain(stage: str) -> list[tuple[str, str]]:
     """Return all instructions of a build stage in the Dockerfile, beginning with those of its base stages."""
-    known = stages()
+    known = dockerfile_stages()
     base = known[stage][0][1]
     return (_chain(base) if base in known else []) + known[stage]
 
@@ -33,13 +33,13 @@ def test_hadolint() -> None:
     """Check that hadolint reports no problem, and that only its rule DL3008 (pinned Debian versions) is disabled."""
     hadolint = Path(sys.executable).with_name("hadolint")
     said = subprocess.run(
-        [hadolint, "--failure-threshold", "info", DOCKER / "Dockerfile"],
+        [hadolint, "--failure-threshold", "info", DOCKER_FOLDER / "Dockerfile"],
         capture_output=True,
         text=True,
         check=False,
     )
     assert said.returncode == 0, said.stdout + said.stderr
-    assert set(re.findall(r"hadolint ignore=(\S+)", (DOCKER / "Dockerfile").read_text())) == {"DL3008"}
+    assert set(re.findall(r"hadolint ignore=(\S+)", (DOCKER_FOLDER / "Dockerfile").read_text())) == {"DL3008"}
 
 
 @pytest.mark.parametrize("image", IMAGES)
@@ -53,7 +53,7 @@ def test_images_run_as_a_user_without_privileges(image: str) -> None:
 def test_packages_are_installed_by_hash() -> None:
     """Check that each `pip install` verifies package hashes, except the one that installs our own code."""
     installs = re.findall(
-        r"pip install[^&]*", " ".join(f"{word} {rest}" for each in stages().values() for word, rest in each)
+        r"pip install[^&]*", " ".join(f"{word} {rest}" for each in dockerfile_stages().values() for word, rest in each)
     )
     assert len(installs) == 5
     for install in installs:
@@ -69,7 +69,7 @@ def test_images_contain_no_compiler_and_no_installer() -> None:
 
 def test_images_contain_no_secret_and_no_package_index() -> None:
     """Check that passwords and package indexes are given as build secrets, which leave no trace in the image."""
-    text = (DOCKER / "Dockerfile").read_text()
+    text = (DOCKER_FOLDER / "Dockerfile").read_text()
     assert not re.search(r"https?://(?!127\.0\.0\.1)|--(extra-)?index|find-links|PASSWORD|TOKEN", text)
     assert {"id=pip", "id=uv"} == set(re.findall(r"type=secret,(id=\w+)", text))
     told = (CHECKOUT / ".dockerignore").read_text().splitlines()
@@ -84,7 +84,7 @@ def test_dockerignore_allows_exactly_the_copied_files() -> None:
     allowed = {line[1:] for line in (CHECKOUT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
     copied = {
         source
-        for instructions in stages().values()
+        for instructions in dockerfile_stages().values()
         for word, rest in instructions
         if word == "COPY" and "--from" not in rest
         for source in rest.split()[:-1]
@@ -95,7 +95,7 @@ def test_dockerignore_allows_exactly_the_copied_files() -> None:
 
 def test_ray_txt_agrees_with_the_lock_file() -> None:
     """Check that ray.txt and the lock file together satisfy `ray[default]` and have no package in common."""
-    added = _pins(DOCKER / "ray.txt")
+    added = _pins(DOCKER_FOLDER / "ray.txt")
     known = _pins(CHECKOUT / "requirements.lock")
     assert not added.keys() & known.keys(), "two versions of a package would be installed over each other"
     have = {name.replace("_", "-").lower(): version for name, version in {**known, **added}.items()}
@@ -111,14 +111,14 @@ def test_ray_txt_agrees_with_the_lock_file() -> None:
 
 def test_the_server_image_has_the_packages_for_accounts() -> None:
     """Check that the server's image installs MLflow, Flask-WTF (for accounts) and PostgreSQL's client, all locked."""
-    (install,) = (rest for word, rest in stages()["mlflow-build"] if word == "RUN" and "grep" in rest)
+    (install,) = (rest for word, rest in dockerfile_stages()["mlflow-build"] if word == "RUN" and "grep" in rest)
     names = re.search(r"\^\(([\w|-]+)\)==", install)
     assert names
     assert names[1].split("|") == ["mlflow", "flask-wtf", "psycopg2-binary"]
-    assert all(locked(name) for name in names[1].split("|"))
+    assert all(locked_version(name) for name in names[1].split("|"))
 
 
 def test_the_gpu_image_can_compile_kernels() -> None:
     """Check that the GPU image has the C compiler and the Python headers that Triton needs at run time."""
-    installed = " ".join(rest for word, rest in stages()["cuda"] if word == "RUN")
+    installed = " ".join(rest for word, rest in dockerfile_stages()["cuda"] if word == "RUN")
     assert {"gcc", "libc6-dev", "libpython3-dev"} <= set(installed.split())

@@ -13,7 +13,13 @@ import kubernetes_validate
 import pytest
 
 from harness.cli import main
-from tests.support.cluster_files import KUBERNETES, documents, manifests, one, pod_templates
+from tests.support.cluster_files import (
+    KUBERNETES_FOLDER,
+    find_manifest,
+    pod_templates,
+    read_manifests,
+    read_yaml_documents,
+)
 
 OLDEST, NEWEST = "1.30", "1.37"  # the oldest and the newest supported version of Kubernetes
 TEMPLATES = pod_templates()
@@ -25,18 +31,18 @@ def _validate(document: dict[str, Any]) -> None:
 
 
 def _kuberay() -> jsonschema.Draft202012Validator:
-    (schema,) = documents(Path(__file__).with_name("kuberay.yaml"))
+    (schema,) = read_yaml_documents(Path(__file__).with_name("kuberay.yaml"))
     jsonschema.Draft202012Validator.check_schema(schema)
     return jsonschema.Draft202012Validator(schema)
 
 
 def test_the_manifests_are_valid() -> None:
     """Check the manifests strictly, so that a key that an API server would silently drop is an error."""
-    ours = [each for each in manifests() if not each["apiVersion"].startswith("ray.io/")]
+    ours = [each for each in read_manifests() if not each["apiVersion"].startswith("ray.io/")]
     assert len(ours) >= 14
     for document in ours:
         _validate(document)
-    broken = copy.deepcopy(one("StatefulSet", "postgresql"))
+    broken = copy.deepcopy(find_manifest("StatefulSet", "postgresql"))
     broken["spec"]["template"]["spec"]["containers"][0]["volumeMount"] = []
     with pytest.raises(kubernetes_validate.ValidationError):
         _validate(broken)
@@ -44,7 +50,7 @@ def test_the_manifests_are_valid() -> None:
 
 def test_the_ray_objects_are_valid() -> None:
     """Check the Ray objects against the part of KubeRay's API that we use."""
-    rays = [each for each in manifests() if each["apiVersion"].startswith("ray.io/")]
+    rays = [each for each in read_manifests() if each["apiVersion"].startswith("ray.io/")]
     assert {each["kind"] for each in rays} == {"RayCluster", "RayJob"}
     for document in rays:
         assert [error.message for error in _kuberay().iter_errors(document)] == []
@@ -64,7 +70,7 @@ def test_the_ray_objects_are_valid() -> None:
 )
 def test_mistakes_in_ray_objects_are_found(path: tuple[str | int, ...], key: str, value: object) -> None:
     """Check that the schema finds mistakes that the KubeRay operator would ignore or refuse."""
-    document = copy.deepcopy(one("RayJob", "table5b"))
+    document = copy.deepcopy(find_manifest("RayJob", "table5b"))
     place: Any = document
     for step in path:
         place = place[step]
@@ -97,9 +103,9 @@ def test_every_pod_template_is_valid_and_restricted(name: str) -> None:
 
 def test_referenced_objects_exist() -> None:
     """Check that referenced volume claims, ConfigMaps and Services exist, and that no manifest contains a secret."""
-    claims = {each["metadata"]["name"] for each in manifests() if each["kind"] == "PersistentVolumeClaim"}
-    maps = {each["metadata"]["name"] for each in manifests() if each["kind"] == "ConfigMap"}
-    services = {each["metadata"]["name"] for each in manifests() if each["kind"] == "Service"}
+    claims = {each["metadata"]["name"] for each in read_manifests() if each["kind"] == "PersistentVolumeClaim"}
+    maps = {each["metadata"]["name"] for each in read_manifests() if each["kind"] == "ConfigMap"}
+    services = {each["metadata"]["name"] for each in read_manifests() if each["kind"] == "Service"}
     for template in TEMPLATES.values():
         for volume in template["spec"].get("volumes", []):
             assert volume.get("persistentVolumeClaim", {"claimName": "home"})["claimName"] in claims
@@ -113,30 +119,30 @@ def test_referenced_objects_exist() -> None:
                     assert "secretKeyRef" in variable["valueFrom"], variable["name"]
                 if variable["name"] == "PGHOST":
                     assert variable["value"] in services
-    assert not any(each["kind"] == "Secret" for each in manifests())
-    assert one("StatefulSet", "postgresql")["spec"]["serviceName"] in services
+    assert not any(each["kind"] == "Secret" for each in read_manifests())
+    assert find_manifest("StatefulSet", "postgresql")["spec"]["serviceName"] in services
 
 
 def test_all_objects_are_in_one_namespace() -> None:
     """Check that all objects are in one namespace, which enforces the `restricted` pod security standard."""
-    (namespace,) = (each for each in manifests() if each["kind"] == "Namespace")
+    (namespace,) = (each for each in read_manifests() if each["kind"] == "Namespace")
     assert namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] == "restricted"
-    others = {each["metadata"]["namespace"] for each in manifests() if each["kind"] != "Namespace"}
+    others = {each["metadata"]["namespace"] for each in read_manifests() if each["kind"] != "Namespace"}
     assert others == {namespace["metadata"]["name"]}
 
 
 def test_kustomization() -> None:
     """Check that kustomization.yaml lists every manifest except those that start a job or a Ray cluster."""
-    (kustomization,) = documents(KUBERNETES / "kustomization.yaml")
-    files = {path.name for path in KUBERNETES.glob("*.yaml")} - {"kustomization.yaml"}
+    (kustomization,) = read_yaml_documents(KUBERNETES_FOLDER / "kustomization.yaml")
+    files = {path.name for path in KUBERNETES_FOLDER.glob("*.yaml")} - {"kustomization.yaml"}
     assert set(kustomization["resources"]) == files - {"raycluster.yaml", "rayjob.yaml", "prepare.yaml"}
 
 
 def test_only_mlflow_can_reach_postgresql() -> None:
     """Check that pods accept no connections by default, and that PostgreSQL accepts connections only from MLflow."""
-    closed = one("NetworkPolicy", "nobody")["spec"]
+    closed = find_manifest("NetworkPolicy", "nobody")["spec"]
     assert closed == {"podSelector": {}, "policyTypes": ["Ingress"]}
-    selected = {each["metadata"]["name"]: each for each in manifests() if each["kind"] == "NetworkPolicy"}
+    selected = {each["metadata"]["name"]: each for each in read_manifests() if each["kind"] == "NetworkPolicy"}
     spec = selected["postgresql"]["spec"]
     assert spec["podSelector"] == {"matchLabels": TEMPLATES["StatefulSet/postgresql/template"]["metadata"]["labels"]}
     assert spec["ingress"] == [
@@ -160,12 +166,12 @@ def test_only_mlflow_can_reach_postgresql() -> None:
 @pytest.mark.usefixtures("own_checkout")
 def test_the_volumes_are_large_enough_for_all_tables(capsys: pytest.CaptureFixture[str]) -> None:
     """Check the volumes against the plan of all tables at the paper's scale, on the GPUs that the manifests request."""
-    (cluster,) = (each for each in manifests() if each["kind"] == "RayCluster")
+    (cluster,) = (each for each in read_manifests() if each["kind"] == "RayCluster")
     (group,) = cluster["spec"]["workerGroupSpecs"]
     gpus = group["replicas"] * int(group["template"]["spec"]["containers"][0]["resources"]["limits"]["nvidia.com/gpu"])
     assert main(["plan", "--profile", "imagenet", "--gpus", str(gpus), "--json"]) == 0
     plan = json.loads(capsys.readouterr().out)
     needs = {"home": plan["disk"]["peak_bytes"], "data": sum(each["disk_bytes"] for each in plan["photographs"])}
     for name, needed in needs.items():
-        size = one("PersistentVolumeClaim", name)["spec"]["resources"]["requests"]["storage"]
+        size = find_manifest("PersistentVolumeClaim", name)["spec"]["resources"]["requests"]["storage"]
         assert 0 < needed <= int(size[:-2]) * {"Gi": 2**30, "Ti": 2**40}[size[-2:]], name

@@ -14,13 +14,13 @@ from harness.specs.pretraining import Pretrain
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
-from tests.support.checkout import Checkout, with_golden_home
+from tests.support.checkout import Checkout, checkout_with_golden_home
 
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
     """Return a checkout with the finished runs of Table 5b, and make the commands of this process use it."""
-    made = with_golden_home(tmp_path)
+    made = checkout_with_golden_home(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(made.root))
     monkeypatch.setenv("HARNESS_HOME", str(made.home))
     return made

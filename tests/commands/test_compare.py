@@ -12,12 +12,12 @@ from harness.specs.base import Spec
 from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record
 from harness.tracking.results_file import write_results_file
-from tests.support.sample_report import Held
+from tests.support.sample_report import InMemoryResults
 
 
 def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
     """Write a results file with the accuracy of each seed, by cell of Table 5b."""
-    held = Held()
+    held = InMemoryResults()
 
     def hold(spec: Spec, **results: float) -> None:
         facts = {"state": "done", "commit": "c", "environment": {}, "started_unix_s": 0.0}

@@ -17,7 +17,7 @@ from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT
-from tests.support.runs.own_methods import EXAMPLES
+from tests.support.runs.own_methods import EXAMPLE_METHODS
 
 SWEEP = ["sweep", "byol_r50_300ep", "--method", "mine.py"]
 
@@ -28,7 +28,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
-    shutil.copy(EXAMPLES["barlow_twins"], "mine.py")
+    shutil.copy(EXAMPLE_METHODS["barlow_twins"], "mine.py")
 
 
 def subjects(sweep: str) -> list[Pretrain]:
@@ -96,7 +96,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
 
     The value of the method's own setting applies to no other row.
     """
-    shutil.copy(EXAMPLES["vicreg"], "vicreg.py")
+    shutil.copy(EXAMPLE_METHODS["vicreg"], "vicreg.py")
     common = ["--set", "schedule.epochs=10"]
     weight = ["--set", "objective.settings.weight=0.01"]
     assert main([*SWEEP, *common, *weight, "--beside", "byol_r50_300ep,vicreg.py", "--name", "all", "--plan"]) == 0
@@ -118,10 +118,13 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
 def test_the_sweep_of_the_examples(profile: str) -> None:
     """Check that the short examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
-    assert main(["sweep", str(EXAMPLES["vicreg"].with_name("four_methods.yaml")), "--profile", profile, "--plan"]) == 0
+    assert (
+        main(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("four_methods.yaml")), "--profile", profile, "--plan"])
+        == 0
+    )
     rows = {m.cell: m.pretraining for m in expand("four-methods", profile).members if m.pretraining}
-    assert list(rows) == ["byol_r50_300ep", "simclr_r50_300ep", *EXAMPLES]
+    assert list(rows) == ["byol_r50_300ep", "simclr_r50_300ep", *EXAMPLE_METHODS]
     assert run_key(rows["byol_r50_300ep"]) in expand("5b", profile, cell="byol").runs()
-    for name, path in EXAMPLES.items():
+    for name, path in EXAMPLE_METHODS.items():
         assert rows[name].objective.method.name == name
         assert len(path.read_text().splitlines()) < 30

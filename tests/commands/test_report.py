@@ -18,7 +18,7 @@ from harness.tracking.results_file import write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import SqliteStore
 from tests.support import CHECKOUT, copy_declarations
-from tests.support.checkout import Checkout, as_before
+from tests.support.checkout import Checkout, csv_matches_golden
 
 
 def test_a_read_only_home_without_an_mlflow_database(
@@ -38,7 +38,7 @@ def test_a_read_only_home_without_an_mlflow_database(
     rest = f"reporting from {checkout.home / 'runs'}, and `harness sync` updates MLflow later"
     assert line == f"harness: MLflow at sqlite:///{checkout.home / 'mlflow.db'} cannot be written; {rest}"
     built = checkout.root / "tables" / "built" / "laptop" / "table5b.csv"
-    assert as_before(built, checkout.home / "table5b.csv")
+    assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
 
 def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:

@@ -21,7 +21,7 @@ from harness.doctor.packages import check_node_versions
 from harness.doctor.storage import open_folder_probe, reply_path
 from harness.planning.site import Site
 from harness.scheduling.versions import package_versions
-from tests.support import RAY_HEAD
+from tests.support import RAY_HEAD_OPTIONS
 
 OWN = ["open files", "shared memory", "memory", "gpus"]
 QUESTION = NodeCheckSettings(machine="cpu", scratch=None)
@@ -30,7 +30,7 @@ QUESTION = NodeCheckSettings(machine="cpu", scratch=None)
 @pytest.fixture(scope="module")
 def address() -> Iterator[str]:
     """Return the address of a Ray cluster with one worker node and a head that executes no runs."""
-    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD)
+    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
     cluster.add_node(num_cpus=1)
     yield cluster.address
     cluster.shutdown()

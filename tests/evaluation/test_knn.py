@@ -21,7 +21,7 @@ from harness.specs.evaluation_data import FrozenData
 from harness.specs.knn import Knn
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
-from tests.support.centre_features import features_of
+from tests.support.centre_features import reference_features
 from tests.support.ranks import on_two_ranks
 
 NEIGHBOURS, TEMPERATURE = (200, 5, 2000), 0.07  # 2000 is more than the 1097 training images
@@ -75,7 +75,7 @@ def test_votes_equal_scikit_learns(chunk: int, monkeypatch: pytest.MonkeyPatch) 
 
 def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path) -> None:
     """Check all held-out scores, the choice and the test accuracy against scikit-learn's, for the same features."""
-    seen = {split: features_of(split, digits, encoder(), 16) for split in ("train", "valid", "test")}
+    seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid", "test")}
     trained = [reference(min(k, len(seen["train"][1]))).fit(*seen["train"]) for k in NEIGHBOURS]
     valid, test = ([100 * one.score(*seen[split]) for one in trained] for split in ("valid", "test"))
     best = int(np.argmax(valid))

@@ -35,7 +35,7 @@ from harness.specs.pretraining import Pretrain
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
-from tests.support.centre_features import features_of
+from tests.support.centre_features import reference_features
 
 CPU = torch.device("cpu")
 PROTOCOLS: dict[str, dict[str, Any]] = {
@@ -240,7 +240,7 @@ def test_the_held_out_split_chooses_and_the_test_split_scores(
     """Check that the classifier with the best accuracy on `valid` is chosen, and its accuracy on `test` is reported."""
     accuracy: dict[str, list[tuple[float, float]]] = {}
     for split in ("valid", "test"):
-        features, labels = features_of(split, digits, encoder(), trained.spec.data.image_size)
+        features, labels = reference_features(split, digits, encoder(), trained.spec.data.image_size)
         logits = [head(features).detach().numpy() for head in trained.heads]
         accuracy[split] = [
             tuple(100 * float(top_k_accuracy_score(labels, one, k=k, labels=range(10))) for k in (1, 5))

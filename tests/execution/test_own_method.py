@@ -1,39 +1,40 @@
 """Check that a pretraining executes the copy of its method in its own folder."""
 
 from __future__ import annotations
-
-import json
-import shutil
 from dataclasses import replace
-from pathlib import Path
-
-import pytest
-
 from harness.core.errors import ConfigError
 from harness.execution.standalone import train
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
+from harness.specs.run_key import plain
+from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder
-from tests.support.runs.own_methods import EXAMPLES, own
+from pathlib import Path
+from tests.support.runs.own_methods import EXAMPLE_METHODS
+from tests.support.runs.own_methods import own_method_spec
+import json
+import pytest
+import shutil
 
 
-@pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_an_own_method_trains(name: str, tiny: tuple[Pretrain, Linear], data: Path, tmp_path: Path) -> None:
     """Check that `harness train` needs only a spec and the method beside it, and refuses a method that was edited."""
-    spec = replace(tiny[0], objective=replace(own(EXAMPLES[name]).objective, tau_base=None)).canonical()
+    spec = replace(
+        tiny[0], objective=replace(own_method_spec(EXAMPLE_METHODS[name]).objective, tau_base=None)
+    ).canonical()
     spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))
     path, method = tmp_path / "spec.json", tmp_path / "method.py"
     path.write_text(json.dumps(plain(spec)))
-    shutil.copy(EXAMPLES[name], method)
+    shutil.copy(EXAMPLE_METHODS[name], method)
     method.write_text("x = 1")
     with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
         train(path, "cpu", 1, tmp_path, data)
-    shutil.copy(EXAMPLES[name], method)
+    shutil.copy(EXAMPLE_METHODS[name], method)
     assert train(path, "cpu", 1, tmp_path, data) == 0
     runs, key = RunsFolder(tmp_path / "runs"), run_key(spec)
     record = runs.read(key)
     assert record is not None
     assert record.state == "done"
     assert record.cost["updates"] == 5
-    assert (runs.run_folder(key) / "method.py").read_bytes() == EXAMPLES[name].read_bytes()
+    assert (runs.run_folder(key) / "method.py").read_bytes() == EXAMPLE_METHODS[name].read_bytes()

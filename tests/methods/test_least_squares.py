@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 
 from harness.methods.loss import least_squares_prediction, optimal_predictor
-from tests.support.batch_slices import split
+from tests.support.batch_slices import slice_for_ranks
 
 
 def draw(batch: int, width: int, rank: int | None = None, dtype: torch.dtype = torch.float32) -> tuple[Tensor, Tensor]:
@@ -68,7 +68,7 @@ def test_the_gradient_treats_the_solution_as_a_constant() -> None:
 def test_two_ranks_use_one_solution() -> None:
     """Check that two processes fit a single predictor to the projections of the whole batch."""
     whole = list(draw(32, 4, dtype=torch.float64))
-    parts = [least_squares_prediction(*part, gather=gather) for part, gather, _ in split(whole, 2)]
+    parts = [least_squares_prediction(*part, gather=gather) for part, gather, _ in slice_for_ranks(whole, 2)]
     torch.testing.assert_close(torch.cat(parts), least_squares_prediction(*whole, gather=lambda x: x))
 
 

@@ -12,7 +12,7 @@ from torch import Tensor
 from harness.methods.byol_infonce import bootstrap_loss
 from harness.methods.loss import align_loss, distance_loss, pair_loss
 from harness.specs.pretraining import Objective
-from tests.support.batch_slices import split
+from tests.support.batch_slices import slice_for_ranks
 
 DECLARED: dict[str, dict[str, Any]] = {
     "byol": {},
@@ -84,7 +84,7 @@ def test_two_ranks_equal_one_with_the_whole_batch(declared: str) -> None:
     whole = [view.requires_grad_() for view in draw()]
     expected = whole_loss(whole, **DECLARED[declared])
     losses = []
-    for (p1, p2, z1, z2), gather, offset in split(whole, 2):
+    for (p1, p2, z1, z2), gather, offset in slice_for_ranks(whole, 2):
         losses.append(pair_loss(objective(**DECLARED[declared]), (p1, p2), (z1, z2), gather=gather, offset=offset))
     loss = torch.stack(losses).mean()
     torch.testing.assert_close(loss, expected)

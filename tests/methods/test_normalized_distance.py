@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from harness.methods.loss import EPSILON, distance_loss
-from tests.support.batch_slices import split
+from tests.support.batch_slices import slice_for_ranks
 
 Normalization = Literal["layer", "batch", "none"]
 NORMALIZATIONS = ("layer", "batch", "none")
@@ -82,7 +82,7 @@ def test_loss_and_gradient_are_finite_for_constant_predictions(normalization: No
 def test_batch_statistics_must_be_gathered_from_all_ranks() -> None:
     """Check that the loss is wrong if each rank normalises with the batch statistics of its own images."""
     views = draw()
-    parts = [part for part, _, _ in split(views, 2)]
+    parts = [part for part, _, _ in slice_for_ranks(views, 2)]
     own = [distance_loss(*part, normalization="batch", gather=lambda x: x).item() for part in parts]
     whole = distance_loss(*views, normalization="batch", gather=lambda x: x).item()
     assert abs(sum(own) / 2 - whole) > 1e-2

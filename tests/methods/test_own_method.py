@@ -16,7 +16,7 @@ from harness.training.distributed import Ranks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support import CHECKOUT
-from tests.support.runs.own_methods import EXAMPLES, own
+from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
 
 pytestmark = pytest.mark.usefixtures("float64")
@@ -26,7 +26,7 @@ HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=Fals
 def loss_of(path: Path, first: Tensor, second: Tensor) -> Tensor:
     """Return the loss of a method for the projections of two views."""
     views = first.requires_grad_(), second
-    return OwnMethod(own(path).objective, path)(views, views, gather=lambda view: view)
+    return OwnMethod(own_method_spec(path).objective, path)(views, views, gather=lambda view: view)
 
 
 def columns(view: Tensor) -> list[list[float]]:
@@ -47,7 +47,7 @@ def test_barlow_twins_equals_its_formula() -> None:
         for j, b in enumerate(columns(second)):
             correlation = inner(a, b) / math.sqrt(inner(a, a) * inner(b, b))
             expected += (1 - correlation) ** 2 if i == j else 0.005 * correlation**2
-    assert loss_of(EXAMPLES["barlow_twins"], first, second).item() == pytest.approx(expected, rel=1e-12)
+    assert loss_of(EXAMPLE_METHODS["barlow_twins"], first, second).item() == pytest.approx(expected, rel=1e-12)
 
 
 def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
@@ -55,7 +55,7 @@ def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
     path = tmp_path / "barlow_twins.py"
     path.write_text((CHECKOUT / "docs" / "methods.md").read_text().partition("```python\n")[2].partition("```")[0])
     first, second = torch.randn(2, 7, 4, generator=torch.Generator().manual_seed(0))
-    losses = [loss_of(one, first, second) for one in (path, EXAMPLES["barlow_twins"])]
+    losses = [loss_of(one, first, second) for one in (path, EXAMPLE_METHODS["barlow_twins"])]
     torch.testing.assert_close(*losses)
 
 
@@ -71,7 +71,7 @@ def test_vicreg_equals_its_formula() -> None:
         for i, a in enumerate(view):
             expected += 25 * max(0.0, 1 - math.sqrt(inner(a, a) / 6 + 1e-4)) / 4
             expected += sum((inner(a, b) / 6) ** 2 for j, b in enumerate(view) if i != j) / 4
-    assert loss_of(EXAMPLES["vicreg"], first, second).item() == pytest.approx(expected, rel=1e-12)
+    assert loss_of(EXAMPLE_METHODS["vicreg"], first, second).item() == pytest.approx(expected, rel=1e-12)
 
 
 def test_byol_as_an_own_method_makes_the_same_updates(tmp_path: Path) -> None:
@@ -85,7 +85,7 @@ def test_byol_as_an_own_method_makes_the_same_updates(tmp_path: Path) -> None:
         "    return scale * (2 - cosine_similarity(p1, z2).mean() - cosine_similarity(p2, z1).mean())\n"
     )
     results = []
-    for spec in (pretrain(BYOL), own(path)):
+    for spec in (pretrain(BYOL), own_method_spec(path)):
         ranks = Ranks.join(8, 8)
         state = build_state(spec, torch.device("cpu"), ranks)
         state.method = OwnMethod(spec.objective, path) if spec.objective.method else None
@@ -123,7 +123,7 @@ def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
     with pytest.raises(ConfigError, match=r"^\S+mine.py: line 5 \(torch.nn.Dropout\(2\)\): ValueError: dropout .*$"):
-        OwnMethod(own(path).objective, path)
+        OwnMethod(own_method_spec(path).objective, path)
 
 
 def importing_yaml(folder: Path, pin: str) -> Path:
@@ -150,6 +150,6 @@ def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
 def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> None:
     """Check that a method is planned without its packages, but not executed with other code than its key names."""
     path = importing_yaml(tmp_path, pin)
-    planned = own(path).objective
+    planned = own_method_spec(path).objective
     with pytest.raises(ConfigError, match=problem):
         OwnMethod(planned, path)

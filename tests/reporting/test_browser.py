@@ -14,7 +14,7 @@ from PIL import Image
 from harness.reporting.page import Report, write_page
 from harness.reporting.tables.number_text import format_our_number
 from tests.support.programs.chromium import Chromium, find_chromium
-from tests.support.sample_report import Held, sample_report, table_of
+from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
 pytestmark = pytest.mark.browser
 BYOL = '#table5b td[data-cell="5b:byol"] button'
@@ -114,7 +114,7 @@ def test_filters(page: Opened) -> None:
 
 def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
     """Check that a number's dialog shows seeds, run keys, commit, hardware, cost, links and spec."""
-    number = table_of(page.report, "5b").numbers["byol", "linear_imagenet.top1"]
+    number = find_table(page.report, "5b").numbers["byol", "linear_imagenet.top1"]
     page.browser.click(BYOL)
     assert page.browser.run("document.querySelector('dialog').open")
     text = page.browser.run("document.querySelector('dialog').innerText")
@@ -139,7 +139,7 @@ def test_a_click_on_a_heading_sorts_the_column(page: Opened) -> None:
         "[...document.querySelectorAll('#table3 tbody tr')].map(row => row.querySelector('[data-cell]').dataset.cell)"
     )
     as_printed = page.browser.run(cells)
-    numbers = table_of(page.report, "3").numbers
+    numbers = find_table(page.report, "3").numbers
     ours = {f"3:{cell}": number.ours for (cell, _), number in numbers.items() if f"3:{cell}" in as_printed}
     there = sorted((cell for cell in ours if ours[cell] is not None), key=lambda cell: ours[cell] or 0.0)
     assert 2 < len(there) < len(ours) == len(as_printed)
@@ -172,7 +172,7 @@ def test_two_rows_are_compared(page: Opened) -> None:
     lines = page.browser.run(
         "[...document.querySelectorAll('dialog tbody tr')].map(row => [...row.cells].map(cell => cell.textContent))"
     )
-    paper = [number.paper.mean for number in table_of(page.report, "5b").numbers.values() if number.paper]
+    paper = [number.paper.mean for number in find_table(page.report, "5b").numbers.values() if number.paper]
     assert lines[1] == ["Top-1, paper", str(paper[0]), str(paper[5])]
     assert [line[0] for line in lines[2:]] == ["encoder.objective.target", "encoder.objective.tau_base"]
     page.browser.press("Escape")
@@ -197,7 +197,7 @@ def test_the_page_can_be_used_with_the_keyboard(page: Opened, key: str) -> None:
 
 def test_the_dialog_of_an_unfinished_number(page: Opened) -> None:
     """Check that a click on an unfinished number opens a dialog with the error or the progress of its run."""
-    cells = list(table_of(page.report, "5b").cells)
+    cells = list(find_table(page.report, "5b").cells)
     for place, said in ((1, "CUDA out of memory"), (2, "could not be read"), (3, "running, 25 % done")):
         page.browser.click(f'#table5b td[data-cell="5b:{cells[place]}"] button')
         assert said in page.browser.run("document.querySelector('dialog').innerText")
@@ -206,12 +206,12 @@ def test_the_dialog_of_an_unfinished_number(page: Opened) -> None:
 
 def test_html_in_texts_has_no_effect(page: Opened, tmp_path: Path) -> None:
     """Check that HTML in captions and error messages has no effect in the page or its dialogs."""
-    table = table_of(page.report, "5b")
+    table = find_table(page.report, "5b")
     key = table.numbers["byol", "linear_imagenet.top1"].run_keys[0]
     results = page.report.results
-    assert isinstance(results, Held)
-    held = Held(results.uri, dict(results.stored), dict(results.records))
-    held.hold(replace(results.records[key], error=HOSTILE, commit=HOSTILE))
+    assert isinstance(results, InMemoryResults)
+    held = InMemoryResults(results.uri, dict(results.stored), dict(results.records))
+    held.add(replace(results.records[key], error=HOSTILE, commit=HOSTILE))
     hostile = replace(
         page.report, tables=(replace(table, layout=replace(table.layout, caption=HOSTILE)),), results=held
     )
@@ -256,7 +256,7 @@ def test_the_page_without_javascript(page: Opened) -> None:
         page.browser.open(page.file)
         assert page.browser.run("getComputedStyle(document.getElementById('filter')).display") == "none"
         text = page.browser.run("document.getElementById('table5b').innerText")
-        for number in table_of(page.report, "5b").numbers.values():
+        for number in find_table(page.report, "5b").numbers.values():
             assert format_our_number(number) in text
             assert number.status == "complete" or number.status in text
             assert number.verdict is None or number.verdict.text in text

@@ -20,7 +20,7 @@ from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.number_text import format_paper_number
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
-from tests.support.sample_report import Held, sample_report, table_of
+from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
 VOID = ("meta", "input", "img", "br")
 HOSTILE = "</script><script>document.title = 'owned'</script><img src=x onerror=\"document.title = 'owned'\"> & 'b'"
@@ -221,16 +221,16 @@ def test_the_page_loads_nothing_from_the_network(report: Report) -> None:
 
 def test_html_in_texts_is_escaped(small: Report) -> None:
     """Check that HTML in YAML files, errors, notes and claims is shown as text."""
-    table = table_of(small, "5b")
+    table = find_table(small, "5b")
     rows = ({**table.layout.rows[0], "label": HOSTILE}, *table.layout.rows[1:])
     layout = replace(table.layout, rows=rows, caption=HOSTILE, source=HOSTILE, doubts=(HOSTILE,))
     results = small.results
-    assert isinstance(results, Held)
+    assert isinstance(results, InMemoryResults)
     key = table.numbers["byol", "linear_imagenet.top1"].run_keys[1]
-    held = Held(f"http://{HOSTILE}", dict(results.stored), dict(results.records))
-    held.hold(replace(results.records[key], error=HOSTILE, commit=HOSTILE, notes=(HOSTILE,)))
+    held = InMemoryResults(f"http://{HOSTILE}", dict(results.stored), dict(results.records))
+    held.add(replace(results.records[key], error=HOSTILE, commit=HOSTILE, notes=(HOSTILE,)))
     claims = (judgement(HOSTILE, HOSTILE),)
-    tables = (replace(table, layout=layout), table_of(small, "10"))
+    tables = (replace(table, layout=layout), find_table(small, "10"))
     root = read(replace(small, tables=tables, results=held, judgements=claims, profile=HOSTILE))
     assert len(list(root.all("script"))) == 2
     assert not list(root.all("img"))
@@ -364,7 +364,7 @@ def test_the_size_of_the_page(report: Report) -> None:
 
 def test_numbers_without_runs_have_no_button(small: Report) -> None:
     """Check that only numbers that come from runs have a button on the page."""
-    table: Table = table_of(small, "10")
+    table: Table = find_table(small, "10")
     article = read(small).one("article", id="table10")
     assert {n.status for n in table.numbers.values()} == {"pending"}
     assert not list(article.all("button"))

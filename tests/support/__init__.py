@@ -8,18 +8,18 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).parents[2]
 GOLDEN_FOLDER = CHECKOUT / "tests" / "golden"
-STARTUP = CHECKOUT / "tests" / "support" / "startup"
+STARTUP_FOLDER = CHECKOUT / "tests" / "support" / "startup"
 # By default, Ray gives its workers low priority, so that a sweep would make no progress while other tests compute. It
 # also starts processes in advance, which no test uses.
-FAIR_RAY = {"RAY_worker_niceness": "0", "RAY_prestart_worker_first_driver": "0"}
+RAY_TEST_ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_prestart_worker_first_driver": "0"}
 # The dashboard of a Ray cluster starts Python processes of its own, and the harness must work without it: neither the
 # SLURM scripts nor a local Ray start it.
-RAY_HEAD = {"num_cpus": 0, "include_dashboard": False}
+RAY_HEAD_OPTIONS = {"num_cpus": 0, "include_dashboard": False}
 
 
 def python_path(*folders: str | Path) -> dict[str, str]:
     """Return the variable PYTHONPATH with these folders, and with the folder that makes processes start faster."""
-    return {"PYTHONPATH": os.pathsep.join(map(str, (*folders, STARTUP)))}
+    return {"PYTHONPATH": os.pathsep.join(map(str, (*folders, STARTUP_FOLDER)))}
 
 
 def copy_declarations(root: Path) -> None:

@@ -9,7 +9,7 @@ from torch import Tensor
 Gather = Callable[[Tensor], Tensor]
 
 
-def split(whole: list[Tensor], ranks: int) -> Iterator[tuple[list[Tensor], Gather, int]]:
+def slice_for_ranks(whole: list[Tensor], ranks: int) -> Iterator[tuple[list[Tensor], Gather, int]]:
     """Yield for each rank its slices of the tensors, a gather function, and the start of the slices.
 
     The gather function returns the whole tensor that a slice belongs to.

@@ -14,7 +14,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
 
 
-def features_of(split: str, digits: Dataset, network: ResNet, size: int) -> tuple[Tensor, np.ndarray]:
+def reference_features(split: str, digits: Dataset, network: ResNet, size: int) -> tuple[Tensor, np.ndarray]:
     """Return features and labels for the centre crops of a split, read without the data loader."""
     beton, indices = Beton(digits.beton_path(split)), digits.positions(split)
     pixels = torch.from_numpy(beton.pixels(indices))

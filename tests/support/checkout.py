@@ -13,7 +13,7 @@ from typing import Any
 import pandas as pd
 import yaml
 
-from tests.support import CHECKOUT, FAIR_RAY, GOLDEN_FOLDER
+from tests.support import CHECKOUT, GOLDEN_FOLDER, RAY_TEST_ENVIRONMENT
 
 CELLS = ("byol", "simclr")
 
@@ -33,13 +33,13 @@ class Checkout:
         self.elsewhere.mkdir(parents=True)
         shutil.copytree(CHECKOUT / "experiments", self.root / "experiments")
         shutil.copytree(CHECKOUT / "tables", self.root / "tables", ignore=shutil.ignore_patterns("built"))
-        with edited(self.root / "experiments" / "tables" / "table5b.yaml") as table:
+        with edit_yaml(self.root / "experiments" / "tables" / "table5b.yaml") as table:
             kept = [cell for cell in table["cells"] if cell["id"] in CELLS]
             table["cells"] = [{"id": name, "set": changes} for name, changes in cells.items()] if cells else kept
-        with edited(self.root / "tables" / "table5b.yaml") as layout:
+        with edit_yaml(self.root / "tables" / "table5b.yaml") as layout:
             layout["rows"] = [{"cell": name} for name in cells or CELLS]
             layout["paper"] = {} if cells else {cell: layout["paper"][cell] for cell in CELLS}
-        with edited(self.root / "experiments" / "profiles" / "laptop.yaml") as profile:
+        with edit_yaml(self.root / "experiments" / "profiles" / "laptop.yaml") as profile:
             profile["pretrain"]["schedule.epochs"] = {"value": epochs}
             profile["pretrain"]["schedule.warmup_epochs"] = {"value": 0}
             # A large learning rate would amplify float32's rounding errors with every update.
@@ -71,7 +71,11 @@ class Checkout:
         """Return the arguments for `subprocess.run` that execute a harness command on this temporary checkout."""
         ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE")
         environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
-        environment |= FAIR_RAY | {"HARNESS_ROOT": str(self.root), "HARNESS_HOME": str(self.home), **variables}
+        environment |= RAY_TEST_ENVIRONMENT | {
+            "HARNESS_ROOT": str(self.root),
+            "HARNESS_HOME": str(self.home),
+            **variables,
+        }
         return {
             "args": [sys.executable, "-m", "harness", *words],
             "cwd": self.elsewhere,
@@ -84,21 +88,21 @@ class Checkout:
         return subprocess.run(**self.command(*words, **variables), capture_output=True, check=False)
 
 
-def with_golden_home(folder: Path) -> Checkout:
+def checkout_with_golden_home(folder: Path) -> Checkout:
     """Return a checkout with finished, interrupted and failed runs that an earlier version of the harness wrote."""
-    made = Checkout(folder)
+    checkout = Checkout(folder)
     with tarfile.open(GOLDEN_FOLDER / "home" / "small.tar.gz") as packed:
-        packed.extractall(made.home)  # a trusted archive; Debian 12's Python does not support `filter`
-    return made
+        packed.extractall(checkout.home)  # a trusted archive; Debian 12's Python does not support `filter`
+    return checkout
 
 
-def as_before(built: Path, kept: Path) -> bool:
+def csv_matches_golden(built: Path, kept: Path) -> bool:
     """Return whether a table's CSV contains everything that an earlier version wrote; new columns are allowed."""
     now, then = (pd.read_csv(path, dtype=str) for path in (built, kept))
     return bool(now[list(then)].equals(then))
 
 
-class edited:  # noqa: N801  # lower case because it reads as `with edited(path) as content`
+class edit_yaml:  # noqa: N801  # lower case because it reads as `with edited(path) as content`
     """Opens a YAML file as Python objects and writes the changes back."""
 
     def __init__(self, path: Path) -> None:

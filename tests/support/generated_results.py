@@ -1,12 +1,10 @@
 """Generate results and curves by a fixed rule, so that tests know every number that a table or figure must show."""
 
 from __future__ import annotations
-
-import math
-from collections.abc import Callable, Iterable
-from pathlib import Path
-
-from harness.config.expand import declared_cells, expand
+from collections.abc import Callable
+from collections.abc import Iterable
+from harness.config.expand import declared_cells
+from harness.config.expand import expand
 from harness.config.expanded_table import Expansion
 from harness.config.table_file import table_ids
 from harness.reporting.figures.learning_curves import CurveReader
@@ -21,52 +19,59 @@ from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.store import TrackedRun
+from pathlib import Path
+import math
 
-State = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
-CURVES = ("loss", "align", "uniform", "representation_norm", "projection_norm", "online_top1")
-REPORTS = 12
+StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
+CURVE_METRICS = ("loss", "align", "uniform", "representation_norm", "projection_norm", "online_top1")
+POINTS_PER_CURVE = 12
 
 
-def done(_cell: str, _seed: int) -> str:
+def always_done(_cell: str, _seed: int) -> str:
     return "done"
 
 
-def rule(cell: str, metric: str, seed: int) -> float:
+def generated_score(cell: str, metric: str, seed: int) -> float:
     """Return a number between 40 and 60 that depends on cell, metric and seed."""
     return 50 + 10 * math.sin(sum(map(ord, cell + metric)) + 0.1 * seed)
 
 
-def near(layout: TableLayout) -> Callable[[str, str, int], float]:
+def scores_near_paper(layout: TableLayout) -> Callable[[str, str, int], float]:
     """Return a rule that gives slightly less than the paper's numbers, with a small difference between seeds."""
 
     def number(cell: str, metric: str, seed: int) -> float:
         printed = layout.paper.get(cell, {}).get(metric)
-        return rule(cell, metric, seed) if printed is None else printed.mean * (0.985 + 0.005 * seed)
+        return generated_score(cell, metric, seed) if printed is None else printed.mean * (0.985 + 0.005 * seed)
 
     return number
 
 
-class Generated:
+class GeneratedResults:
     """Generated results for every run of the given tables; unfinished runs have only half of their learning curves."""
 
     uri = "generated"
 
     def __init__(
-        self, expansions: Iterable[Expansion], state: State = done, number: Callable[..., float] = rule
+        self,
+        expansions: Iterable[Expansion],
+        state: StateRule = always_done,
+        number: Callable[..., float] = generated_score,
     ) -> None:
         self.read: list[str] = []  # the keys of the runs whose curves were requested
         self._stored: dict[str, TrackedRun] = {}
         self._curves: dict[str, list[MetricPoint]] = {}
         for expansion in expansions:
             metrics = {metric for numbers in _layout(expansion.table).paper.values() for metric in numbers}
-            for m in expansion.members:
-                told = state(m.cell, m.seed)
-                results = {metric: number(m.cell, metric, m.seed) for metric in metrics}
-                for key in (m.subject_key, m.evaluation_key):
-                    if told != "pending":
-                        self._stored[key] = TrackedRun(key, f"run-{key}", told, "", results)
-                if isinstance(m.subject, Pretrain):
-                    self._curves[m.subject_key] = list(_points(m.subject, m.cell, m.seed, told))
+            for member in expansion.members:
+                run_state = state(member.cell, member.seed)
+                results = {metric: number(member.cell, metric, member.seed) for metric in metrics}
+                for key in (member.subject_key, member.evaluation_key):
+                    if run_state != "pending":
+                        self._stored[key] = TrackedRun(key, f"run-{key}", run_state, "", results)
+                if isinstance(member.subject, Pretrain):
+                    self._curves[member.subject_key] = list(
+                        _points(member.subject, member.cell, member.seed, run_state)
+                    )
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         return {key: self._stored[key] for key in keys if key in self._stored}
@@ -82,22 +87,24 @@ class Generated:
         return None
 
 
-def steps(spec: Pretrain) -> list[int]:
+def reported_steps(spec: Pretrain) -> list[int]:
     """Return the updates at which a generated run reports; the last one is the run's last update."""
     images = DATASETS[spec.data.dataset].images(spec.data.split)
     total = spec.schedule.epochs * images // spec.schedule.update_batch
-    return [total * (i + 1) // REPORTS for i in range(REPORTS)]
+    return [total * (i + 1) // POINTS_PER_CURVE for i in range(POINTS_PER_CURVE)]
 
 
-def curve_rule(cell: str, name: str, seed: int, report: int) -> float:
+def generated_curve_value(cell: str, name: str, seed: int, report: int) -> float:
     """Return a value of a generated learning curve; it is positive, like the norms and alignments of real runs."""
     return 2 + math.sin(len(cell) + ord(name[0]) + report / 3) + 0.1 * seed
 
 
-def _points(spec: Pretrain, cell: str, seed: int, told: str) -> Iterable[MetricPoint]:
-    reached = {"done": REPORTS, "diverged": REPORTS // 2, "running": REPORTS // 2}.get(told, 0)
-    for report, step in enumerate(steps(spec)[:reached]):
-        numbers = {f"pretrain.{name}": curve_rule(cell, name, seed, report) for name in CURVES}
+def _points(spec: Pretrain, cell: str, seed: int, run_state: str) -> Iterable[MetricPoint]:
+    reached = {"done": POINTS_PER_CURVE, "diverged": POINTS_PER_CURVE // 2, "running": POINTS_PER_CURVE // 2}.get(
+        run_state, 0
+    )
+    for report, step in enumerate(reported_steps(spec)[:reached]):
+        numbers = {f"pretrain.{name}": generated_curve_value(cell, name, seed, report) for name in CURVE_METRICS}
         yield MetricPoint(1_700_000_000_000 + step, step, numbers)
 
 
@@ -106,7 +113,7 @@ def _layout(table: str) -> TableLayout:
 
 
 def figure_inputs(
-    figures: Iterable[str], profile: str = "imagenet", state: State = done, like_paper: bool = False
+    figures: Iterable[str], profile: str = "imagenet", state: StateRule = always_done, like_paper: bool = False
 ) -> tuple[dict[str, Table], CurveReader]:
     """Return the tables and curves that `write_figure` needs for these figures."""
     names = dict.fromkeys(table for figure in figures for table in read_figure_layout(figure)[0].table_ids())
@@ -117,6 +124,6 @@ def figure_inputs(
         if expansion is None:
             tables[name] = build_table(layout, None, {}, profile)
         else:
-            results = Generated([expansion], state, near(layout) if like_paper else rule)
+            results = GeneratedResults([expansion], state, scores_near_paper(layout) if like_paper else generated_score)
             tables[name] = build_table(layout, expansion, collect_results(expansion, results))
-    return tables, CurveReader(Generated(expansions.values(), state), expansions.values())
+    return tables, CurveReader(GeneratedResults(expansions.values(), state), expansions.values())

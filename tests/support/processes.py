@@ -22,9 +22,9 @@ class Child(subprocess.Popen[Any]):
             self.kill()
         super().__exit__(kind, error, traceback)
 
-    def until(self, happens: Callable[[], Found], every_s: float = 0.05) -> Found:
+    def until(self, condition: Callable[[], Found], every_s: float = 0.05) -> Found:
         """Wait until a function returns a true value and return that value; fail if the process exits first."""
-        while not (found := happens()):
+        while not (value := condition()):
             assert self.poll() is None, self.communicate()
             time.sleep(every_s)
-        return found
+        return value

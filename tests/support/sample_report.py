@@ -1,18 +1,16 @@
 """Build a report in which runs of every state occur, with random but reproducible numbers near the paper's."""
 
 from __future__ import annotations
-
-import random
 from collections.abc import Iterable
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Any
-
-from harness.config.expand import declared_cells, expand
+from dataclasses import dataclass
+from dataclasses import field
+from harness.config.expand import declared_cells
+from harness.config.expand import expand
 from harness.config.expanded_table import Member
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.page import Report
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
@@ -21,17 +19,23 @@ from harness.specs.metrics import METRICS
 from harness.specs.run_key import plain
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record, RunState
+from harness.tracking.record import Record
+from harness.tracking.record import RunState
 from harness.tracking.store import TrackedRun
+from pathlib import Path
+from typing import Any
+import random
 
-ELSEWHERE = tuple(name for name in METRICS if name.startswith(("transfer.", "segmentation.", "detection.", "depth.")))
-SCORES = ("linear_imagenet.top1", "linear_imagenet.top5", "linear_raft.top1", *ELSEWHERE)
-FATES: tuple[RunState | None, ...] = (*["done"] * 30, "failed", "diverged", "running", None, None)
-STATES: tuple[RunState, ...] = ("failed", "diverged", "running")  # the states of seed 0 in the second to fourth cell
+TRANSFER_METRICS = tuple(
+    name for name in METRICS if name.startswith(("transfer.", "segmentation.", "detection.", "depth."))
+)
+SCORE_METRICS = ("linear_imagenet.top1", "linear_imagenet.top5", "linear_raft.top1", *TRANSFER_METRICS)
+RANDOM_STATES: tuple[RunState | None, ...] = (*["done"] * 30, "failed", "diverged", "running", None, None)
+FIXED_STATES: tuple[RunState, ...] = ("failed", "diverged", "running")  # the states of seed 0 in the second to fourth cell
 
 
 @dataclass
-class Held:
+class InMemoryResults:
     """A store that keeps its results in memory."""
 
     uri: str = "https://someone:secret@mlflow.example.org/lab/"
@@ -53,7 +57,7 @@ class Held:
     def folder(self, key: str) -> Path | None:
         return None
 
-    def hold(self, record: Record) -> None:
+    def add(self, record: Record) -> None:
         self.records[record.key] = record
         self.stored[record.key] = TrackedRun(
             key=record.key,
@@ -68,32 +72,32 @@ class Held:
 
 def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None, **changes: Any) -> Report:
     """Build a report of these tables, or of all tables that have a layout."""
-    results, built, expansions = Held(), [], []
+    results, built, expansions = InMemoryResults(), [], []
     for name in tables or table_layout_ids():
         if name not in table_ids():
             built.append(build_table(read_table_layout(name, ()), None, {}, profile))
             continue
         layout, expansion = read_table_layout(name, declared_cells(name)), expand(name, profile)
         for member in expansion.members:
-            _hold(results, member, layout, expansion.cells.index(member.cell))
+            _add_cell_records(results, member, layout, expansion.cells.index(member.cell))
         built.append(build_table(layout, expansion, collect_results(expansion, results)))
         expansions.append(expansion)
     running = [key for key, record in results.records.items() if record.state == "running"]
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "profile": profile,
         "tables": tuple(built),
         "expansions": tuple(expansions),
         "results": results,
         "run_progress": {key: 0.25 + place / (2 * len(running)) for place, key in enumerate(running)},
     }
-    return Report(**told | changes)
+    return Report(**fields | changes)
 
 
-def table_of(report: Report, name: str) -> Table:
+def find_table(report: Report, name: str) -> Table:
     return next(table for table in report.tables if table.layout.table == name)
 
 
-def _hold(results: Held, member: Member, layout: TableLayout, place: int) -> None:
+def _add_cell_records(results: InMemoryResults, member: Member, layout: TableLayout, place: int) -> None:
     """Store the records of a cell's pretraining and evaluation.
 
     Only finished pretrainings and untrained encoders have an evaluation. If several cells share a pretraining, its
@@ -101,25 +105,25 @@ def _hold(results: Held, member: Member, layout: TableLayout, place: int) -> Non
     """
     rule = random.Random(f"{member.table}:{member.cell}:{member.seed}")
     paper = layout.paper.get(member.cell, {})
-    mean = next((paper[metric].mean for metric in SCORES if metric in paper), 60.0)
-    fate = "done" if place == 0 else rule.choice(FATES)
-    if member.seed == 0 and 0 < place <= len(STATES):
-        fate = STATES[place - 1]
+    mean = next((paper[metric].mean for metric in SCORE_METRICS if metric in paper), 60.0)
+    fate = "done" if place == 0 else rule.choice(RANDOM_STATES)
+    if member.seed == 0 and 0 < place <= len(FIXED_STATES):
+        fate = FIXED_STATES[place - 1]
     untrained = isinstance(member.subject, RandomEncoder)
     if member.subject_key in results.records:
         fate = results.records[member.subject_key].state
     elif fate is not None and not untrained:
         own = {"pretrain.align": 0.2, "pretrain.uniform": -3.1} if fate == "done" else {}
-        results.hold(_record(member.subject_key, member.subject, fate, own, {"collapsed": mean < 1.0}))
+        results.add(_record(member.subject_key, member.subject, fate, own, {"collapsed": mean < 1.0}))
     if fate == "done" or untrained:
         top1 = max(0.1, rule.gauss(mean, 0.15))
         scores = {
             "linear_imagenet.top1": top1,
             "linear_imagenet.top5": min(top1 + 18.3, 99.0),
             "linear_raft.top1": top1,
-            **dict.fromkeys(ELSEWHERE, top1),
+            **dict.fromkeys(TRANSFER_METRICS, top1),
         }
-        results.hold(_record(member.evaluation_key, member.evaluation, "done", scores, {}))
+        results.add(_record(member.evaluation_key, member.evaluation, "done", scores, {}))
 
 
 def _record(key: str, spec: Any, state: RunState, results: dict[str, float], flags: dict[str, bool]) -> Record:

@@ -26,9 +26,9 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
 from tests.support import CHECKOUT
-from tests.support.programs.postgres import WITHOUT, Postgres, find_postgres, free_port
+from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres, free_port
 
-pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=WITHOUT)]
+pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
 DOCKER = CHECKOUT / "cluster" / "docker"
 KEY = "a" * 16
 ADMIN = "an-admin's-password"
@@ -51,7 +51,7 @@ def compose() -> dict[str, Any]:
 @pytest.fixture(scope="module")
 def database(compose: dict[str, Any]) -> Iterator[dict[str, str]]:
     """Start PostgreSQL, execute the SQL of compose.yaml, and return the login as environment variables of libpq."""
-    with Postgres() as postgres:
+    with PostgresServer() as postgres:
         where = urlsplit(postgres.uri)
         connection = psycopg2.connect(postgres.uri.replace("+psycopg2", ""))
         connection.autocommit = True

@@ -1,46 +1,49 @@
 """Check that nothing is lost, duplicated or blocked if MLflow's PostgreSQL is killed while many processes write."""
 
 from __future__ import annotations
-
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
-from typing import Any
-
-import pytest
-from mlflow.tracking import MlflowClient
-
 from harness.tracking import mlflow_store
-from harness.tracking.metric_log import MetricLog, MetricPoint
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import EXPERIMENT_NAME, TrackingError
+from harness.tracking.store import EXPERIMENT_NAME
+from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
-from tests.support.programs.mlflow_server import Server
-from tests.support.programs.postgres import WITHOUT, Postgres, find_postgres
+from mlflow.tracking import MlflowClient
+from pathlib import Path
+from tests.support.programs.mlflow_server import MlflowServer
+from tests.support.programs.postgres import NO_POSTGRES_REASON
+from tests.support.programs.postgres import PostgresServer
+from tests.support.programs.postgres import find_postgres
 from tests.support.stress.mlflow_points import difference
-from tests.support.stress.store_writers import Counts, write_all
+from tests.support.stress.store_writers import Counts
+from tests.support.stress.store_writers import write_all
+from typing import Any
+import pytest
+import time
 
-pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=WITHOUT)]
+pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
 KEY = "a" * 16
 WRITERS = 4  # number of processes; the two processes of each pair send the same runs
 SENT = 3  # how often each writer sends its runs before and after each failure
 
 
 @pytest.fixture(scope="module")
-def postgres() -> Iterator[Postgres]:
+def postgres() -> Iterator[PostgresServer]:
     """Return the database that most tests share, because the first writers need seconds to create its tables."""
-    with Postgres() as postgres:
+    with PostgresServer() as postgres:
         yield postgres
 
 
 @pytest.fixture
-def empty() -> Iterator[Postgres]:
+def empty() -> Iterator[PostgresServer]:
     """Return a database without tables."""
-    with Postgres() as postgres:
+    with PostgresServer() as postgres:
         yield postgres
 
 
@@ -51,7 +54,7 @@ def _wait_for(counts: Any, more: int) -> None:
         time.sleep(0.05)
 
 
-def _kill_in_turn(services: list[Postgres | Server], counts: Counts) -> None:
+def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: Counts) -> None:
     """Kill each service while all writers are at work, and restart it once every writer has failed to reach it."""
     _wait_for(counts.answered, SENT)
     for service in services:
@@ -62,7 +65,7 @@ def _kill_in_turn(services: list[Postgres | Server], counts: Counts) -> None:
 
 
 @pytest.mark.timeout(600)
-def test_the_database_is_killed_while_processes_write(postgres: Postgres, tmp_path: Path) -> None:
+def test_the_database_is_killed_while_processes_write(postgres: PostgresServer, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if the database is killed while several processes write."""
     runs = RunsFolder(tmp_path / "runs")
     told = write_all(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
@@ -75,10 +78,10 @@ def test_the_database_is_killed_while_processes_write(postgres: Postgres, tmp_pa
 
 @pytest.mark.soak  # the test above kills the database alone, and test_server.py the server
 @pytest.mark.timeout(600)
-def test_database_and_server_are_killed_while_processes_write(empty: Postgres, tmp_path: Path) -> None:
+def test_database_and_server_are_killed_while_processes_write(empty: PostgresServer, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""
     runs = RunsFolder(tmp_path / "runs")
-    with Server(tmp_path, empty.uri) as server:
+    with MlflowServer(tmp_path, empty.uri) as server:
         told = write_all(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
         found = difference(runs, empty.uri)
     assert found.points > 1000
@@ -87,7 +90,7 @@ def test_database_and_server_are_killed_while_processes_write(empty: Postgres, t
 
 
 def test_a_dead_database_is_reported_at_once(
-    postgres: Postgres,
+    postgres: PostgresServer,
     record: Callable[..., Record],
     capfd: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -109,7 +112,7 @@ def test_a_dead_database_is_reported_at_once(
     assert (said.out, said.err) == ("", "")
 
 
-def test_duplicate_runs_are_merged(postgres: Postgres, record: Callable[..., Record], runs: RunsFolder) -> None:
+def test_duplicate_runs_are_merged(postgres: PostgresServer, record: Callable[..., Record], runs: RunsFolder) -> None:
     """Check that a sync leaves one complete MLflow run if a repeated request has created several runs for one key."""
     client = MlflowClient(postgres.uri)
     store = MlflowStore(postgres.uri)
@@ -127,7 +130,7 @@ def test_duplicate_runs_are_merged(postgres: Postgres, record: Callable[..., Rec
 
 
 def test_a_new_run_rejects_outdated_points_at_once(
-    postgres: Postgres, record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    postgres: PostgresServer, record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that another sweep cannot add outdated metrics to a resumed run while MLflow creates this run."""
     key, store, log = "c" * 16, MlflowStore(postgres.uri), mlflow_store._log_metrics

@@ -1,20 +1,19 @@
 """Check that no number is lost or duplicated if a real MLflow server dies, returns, or loses its data."""
 
 from __future__ import annotations
-
-from collections.abc import Callable, Iterator
-from pathlib import Path
-
-import pytest
-from mlflow.tracking import MlflowClient
-
+from collections.abc import Callable
+from collections.abc import Iterator
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import EXPERIMENT_NAME, TrackingError
+from harness.tracking.store import EXPERIMENT_NAME
+from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
-from tests.support.programs.mlflow_server import Server
+from mlflow.tracking import MlflowClient
+from pathlib import Path
+from tests.support.programs.mlflow_server import MlflowServer
+import pytest
 
 pytestmark = pytest.mark.server
 KEY = "a" * 16
@@ -22,12 +21,12 @@ DATABASE = "server.db"
 
 
 @pytest.fixture
-def server(tmp_path: Path) -> Iterator[Server]:
-    with Server(tmp_path, f"sqlite:///{tmp_path / DATABASE}") as server:
+def server(tmp_path: Path) -> Iterator[MlflowServer]:
+    with MlflowServer(tmp_path, f"sqlite:///{tmp_path / DATABASE}") as server:
         yield server
 
 
-def _points(server: Server) -> list[tuple[int, float]]:
+def _points(server: MlflowServer) -> list[tuple[int, float]]:
     client = MlflowClient(server.uri)
     experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None
@@ -36,7 +35,7 @@ def _points(server: Server) -> list[tuple[int, float]]:
 
 
 @pytest.mark.timeout(300)
-def test_a_server_that_dies_and_returns(server: Server, tmp_path: Path, record: Callable[..., Record]) -> None:
+def test_a_server_that_dies_and_returns(server: MlflowServer, tmp_path: Path, record: Callable[..., Record]) -> None:
     """Check that runs keep logging while the server is down, and that each metric value is sent exactly once."""
     runs, store = RunsFolder(tmp_path / "runs"), MlflowStore(server.uri)
     spool = MetricLog(runs.attempt_folder(KEY) / "spool.jsonl")

@@ -17,7 +17,7 @@ from harness.training.distributed import Ranks
 from harness.training.state import build_state, build_supervised
 from harness.training.step import Plan, update, update_supervised
 from tests.support.ranks import on_two_ranks
-from tests.support.runs.own_methods import EXAMPLES, own
+from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
     IMAGES,
@@ -39,7 +39,7 @@ CASES = {
     "simclr, one group": pretrain(SIMCLR, update=8, statistics=8, epochs=4, precision="float64"),
     "simclr, two groups": pretrain(SIMCLR, update=8, statistics=4, epochs=4, precision="float64"),
     **{name: mechanism(name, epochs=4, precision="float64") for name in MECHANISMS},
-    **{name: own(path, epochs=4, precision="float64") for name, path in EXAMPLES.items()},
+    **{name: own_method_spec(path, epochs=4, precision="float64") for name, path in EXAMPLE_METHODS.items()},
 }
 
 
@@ -48,7 +48,7 @@ def train(spec: Pretrain, updates: int) -> dict[str, Any]:
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, IMAGES)
     if spec.objective.method is not None:
-        state.method = OwnMethod(spec.objective, EXAMPLES[spec.objective.method.name])
+        state.method = OwnMethod(spec.objective, EXAMPLE_METHODS[spec.objective.method.name])
     views = noise(updates * spec.schedule.update_batch)
     numbers = []
     for step in range(updates):

@@ -18,7 +18,7 @@ from harness.training.invariants import LOOK_EVERY, FirstUpdates, InvariantError
 from harness.training.pretraining import Pretraining
 from harness.training.state import State, SupervisedState, build_state, build_supervised
 from harness.training.step import Plan, update, update_supervised
-from tests.support.runs.own_methods import EXAMPLES, own
+from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 from tests.support.runs.small_pretrainings import BYOL, IMAGES, SIMCLR, STOPPED, mechanism, noise, pretrain, supervised
 
 CPU = torch.device("cpu")
@@ -157,7 +157,7 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
 
 def test_the_loss_range_of_an_own_method() -> None:
     """Check that the loss of an own method must lie in the range that its file declares, and not in BYOL's."""
-    first = FirstUpdates(lambda _step: np.arange(8), Ranks.join(8, 8), own(EXAMPLES["vicreg"]))
+    first = FirstUpdates(lambda _step: np.arange(8), Ranks.join(8, 8), own_method_spec(EXAMPLE_METHODS["vicreg"]))
     for step, loss in enumerate((1e6, -1.0)):
         first.keep(step, torch.arange(8), torch.tensor(loss))
     with pytest.raises(InvariantError, match="update 2: the loss is -1, but vicreg only allows 0 to inf"):

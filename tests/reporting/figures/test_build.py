@@ -17,7 +17,7 @@ from harness.reporting.figures.csv import render_figure_csv
 from harness.reporting.figures.figure_data import FigureData, Trace
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from harness.reporting.tables.table import Side
-from tests.support.generated_results import curve_rule, figure_inputs, rule
+from tests.support.generated_results import figure_inputs, generated_curve_value, generated_score
 
 TOP1 = "linear_imagenet.top1"
 
@@ -92,7 +92,7 @@ def test_differences_are_to_the_same_method() -> None:
     drawn = _traces(_picture("3a"), "ours")
     for series, method in (("BYOL", "byol"), ("SimCLR (repro)", "simclr")):
         for mark in drawn[series].points:
-            at, base = ([rule(f"{method}_{b:g}", TOP1, s) for s in range(3)] for b in (mark.x, 4096))
+            at, base = ([generated_score(f"{method}_{b:g}", TOP1, s) for s in range(3)] for b in (mark.x, 4096))
             assert mark.y == pytest.approx(sum(at) / 3 - sum(base) / 3, abs=1e-9)
             assert mark.low is not None
             assert mark.high is not None
@@ -137,7 +137,7 @@ def test_curves_show_the_reported_values() -> None:
         for series, cell in (("Batch norm", "batch"), ("Layer norm", "layer"), ("No normalization", "none")):
             marks = _traces(shown, "ours", "curve", panel)[series].points
             for report, mark in enumerate(marks):
-                seeds = [curve_rule(cell, name, seed, report) for seed in range(3)]
+                seeds = [generated_curve_value(cell, name, seed, report) for seed in range(3)]
                 assert (mark.y, mark.low, mark.high) == (pytest.approx(sum(seeds) / 3), min(seeds), max(seeds))
             assert len(marks) == 12
             assert len(marks[0].run_keys) == 3
@@ -162,7 +162,7 @@ def test_curves_end_at_the_numbers_of_the_table() -> None:
     assert (paper[0, "β = 1"], paper[1, "β = 100"], paper[2, "β = 0.1"]) == (1.35e-10, 0.0156, 8.22e-06)
     assert (paper[3, "β = 10"], paper[4, "β = 1"], paper[5, "β = 10"]) == (-0.88, -0.01, -2.15)
     ours = _traces(shown, "ours", panel=5)["β = 10"].points[0]
-    seeds = [rule("raft_lp_-10.0", "pretrain.uniform", seed) for seed in range(3)]
+    seeds = [generated_score("raft_lp_-10.0", "pretrain.uniform", seed) for seed in range(3)]
     assert ours.y == pytest.approx(sum(seeds) / 3)
 
 

@@ -14,14 +14,14 @@ from harness.config.expand import expand
 from harness.reporting.figures.learning_curves import CurveReader, LearningCurve
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
-from tests.support.generated_results import Generated, curve_rule, done, steps
+from tests.support.generated_results import GeneratedResults, always_done, generated_curve_value, reported_steps
 
 LOSS = "pretrain.loss"
 
 
-def _of(state=done) -> tuple[Generated, CurveReader]:  # type: ignore[no-untyped-def]
+def _of(state=always_done) -> tuple[GeneratedResults, CurveReader]:  # type: ignore[no-untyped-def]
     expansions = [expand("20", "laptop")]
-    results = Generated(expansions, state)
+    results = GeneratedResults(expansions, state)
     return results, CurveReader(results, expansions)
 
 
@@ -32,9 +32,11 @@ def test_updates_are_drawn_at_their_epoch() -> None:
     assert isinstance(spec, Pretrain)
     images = DATASETS["digits"].train_images + DATASETS["digits"].valid_images
     line = curves.curve("20", "none", LOSS).lines[2]
-    wanted = [float(Fraction(step * spec.schedule.update_batch, images)) for step in steps(spec)]
+    wanted = [float(Fraction(step * spec.schedule.update_batch, images)) for step in reported_steps(spec)]
     assert [epoch for epoch, _ in line] == pytest.approx(wanted)
-    assert [value for _, value in line] == [curve_rule("none", "loss", 2, report) for report in range(len(wanted))]
+    assert [value for _, value in line] == [
+        generated_curve_value("none", "loss", 2, report) for report in range(len(wanted))
+    ]
     assert curves.epochs("20", "none") == spec.schedule.epochs
     assert line[-1][0] == pytest.approx(spec.schedule.epochs, abs=spec.schedule.update_batch / images)
 
@@ -101,7 +103,7 @@ def test_points_that_are_not_finite_are_left_out(told: float) -> None:
 def test_untrained_rows_have_no_curve() -> None:
     """Check that curves are empty for untrained encoders, unknown tables and metrics that no run has reported."""
     expansion = expand("raft1", "laptop")
-    curves = CurveReader(Generated([expansion]), [expansion])
+    curves = CurveReader(GeneratedResults([expansion]), [expansion])
     assert curves.curve("raft1", "rand_baseline", LOSS) == LearningCurve({}, {}, {})
     assert curves.epochs("raft1", "rand_baseline") is None
     assert curves.curve("20", "l2", LOSS).lines == {}

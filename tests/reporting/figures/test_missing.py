@@ -6,14 +6,14 @@ import pytest
 
 from harness.reporting.figures.build import build_figure
 from harness.reporting.layouts.figure_yaml import read_figure_layout
-from tests.support.generated_results import State, figure_inputs
+from tests.support.generated_results import StateRule, figure_inputs
 
 
-def _said(figure: str, state: State) -> str:
+def _said(figure: str, state: StateRule) -> str:
     return build_figure(read_figure_layout(figure)[0], *figure_inputs([figure], state=state)).footnotes[0]
 
 
-def _when(*cells: str, seed: int | None = None, state: str = "pending") -> State:
+def _when(*cells: str, seed: int | None = None, state: str = "pending") -> StateRule:
     return lambda cell, at: state if cell in cells and seed in (None, at) else "done"
 
 
@@ -41,13 +41,13 @@ def _when(*cells: str, seed: int | None = None, state: str = "pending") -> State
         ("5", _when(), "Ours: 72 of 72 points."),
     ],
 )
-def test_missing_partial_and_failed_points_are_named(figure: str, state: State, said: str) -> None:
+def test_missing_partial_and_failed_points_are_named(figure: str, state: StateRule, said: str) -> None:
     """Check that the text below a figure counts and briefly names the missing, partial and failed points."""
     assert said in _said(figure, state)
 
 
 def test_a_metric_that_was_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a metric that finished runs did not report is called "not reported", not "missing"."""
-    monkeypatch.setattr("tests.support.generated_results.CURVES", ("loss", "uniform"))
+    monkeypatch.setattr("tests.support.generated_results.CURVE_METRICS", ("loss", "uniform"))
     names = "BYOL (MLP) [(c)], BYOL-LP (linear) [(c)], BYOL-LPI (from identity) [(c)], BYOL-NP (none) [(c)]"
     assert f"8 of 12 curves (not reported: {names});" in _said("raft4", _when())

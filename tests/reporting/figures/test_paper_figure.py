@@ -23,10 +23,12 @@ from harness.reporting.figures.paper_figure import _limits, draw_paper_figure, r
 from harness.reporting.figures.style import MARKERS, MATPLOTLIB_STYLE, PALETTE
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, AxisLayout
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
-from tests.support.generated_results import State, done, figure_inputs
+from tests.support.generated_results import StateRule, always_done, figure_inputs
 
 
-def _picture(figure: str, state: State = done, profile: str = "imagenet", like_paper: bool = True) -> FigureData:
+def _picture(
+    figure: str, state: StateRule = always_done, profile: str = "imagenet", like_paper: bool = True
+) -> FigureData:
     return build_figure(read_figure_layout(figure)[0], *figure_inputs([figure], profile, state, like_paper))
 
 

@@ -12,8 +12,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-PATIENCE_SECONDS = 30.0
-NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+REPLY_TIMEOUT_S = 30.0
+BROWSER_NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 FLAGS = (
     "--headless",
     "--remote-debugging-pipe",
@@ -25,13 +25,13 @@ FLAGS = (
     "--no-first-run",
     "--hide-scrollbars",
 )
-KEYS = {"Enter": (13, "\r"), "Escape": (27, ""), "Tab": (9, ""), "Space": (32, " ")}
+KEY_CODES = {"Enter": (13, "\r"), "Escape": (27, ""), "Tab": (9, ""), "Space": (32, " ")}
 
 
 def find_chromium() -> str | None:
     """Return HARNESS_CHROMIUM if it is set, and otherwise the path of the first browser in NAMES that is installed."""
     named = os.environ.get("HARNESS_CHROMIUM")
-    return named or next((path for name in NAMES if (path := shutil.which(name))), None)
+    return named or next((path for name in BROWSER_NAMES if (path := shutil.which(name))), None)
 
 
 class Chromium:
@@ -105,7 +105,7 @@ class Chromium:
             self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
 
     def press(self, key: str) -> None:
-        code, text = KEYS[key]
+        code, text = KEY_CODES[key]
         name = {"Space": " "}.get(key, key)
         common = {"key": name, "code": key, "windowsVirtualKeyCode": code}
         self.call("Input.dispatchKeyEvent", type="keyDown", text=text, **common)
@@ -119,7 +119,7 @@ class Chromium:
 
     def _next(self) -> dict[str, Any]:
         """Return the browser's next message."""
-        end = time.monotonic() + PATIENCE_SECONDS
+        end = time.monotonic() + REPLY_TIMEOUT_S
         while b"\0" not in self._unread:
             ready, _, _ = select.select([self._from_browser], [], [], max(0.0, end - time.monotonic()))
             chunk = os.read(self._from_browser, 1 << 20) if ready else b""

@@ -14,10 +14,10 @@ import psutil
 
 from tests.support.programs.postgres import free_port
 
-START_SECONDS = 180  # long enough to create a database on a busy machine, or to wait for one that is down
+START_TIMEOUT_S = 180  # long enough to create a database on a busy machine, or to wait for one that is down
 
 
-class Server:
+class MlflowServer:
     """Runs `mlflow server` on a free port inside a `with` block, with its log in `folder`."""
 
     def __init__(self, folder: Path, backend_uri: str) -> None:
@@ -29,7 +29,7 @@ class Server:
         # the command and the environment variables of the web server that `mlflow server` has started
         self._served: tuple[list[str], dict[str, str]] | None = None
 
-    def __enter__(self) -> Server:
+    def __enter__(self) -> MlflowServer:
         self.start()
         return self
 
@@ -46,7 +46,7 @@ class Server:
         log_path = self._folder / "server.log"
         with log_path.open("a") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log, env=environment, start_new_session=True)
-        ends = time.monotonic() + START_SECONDS
+        ends = time.monotonic() + START_TIMEOUT_S
         while not self._answers():
             assert self._process.poll() is None, log_path.read_text()[-4000:]
             assert time.monotonic() < ends, log_path.read_text()[-4000:]

@@ -16,9 +16,9 @@ from typing import Any
 
 USER = "harness"
 DATABASE = "mlflow"
-UNPRIVILEGED = "postgres"  # the account of Debian's package, because the server refuses to run as root
-WITHOUT = "no PostgreSQL: install Debian's postgresql"
-START_SECONDS = 90  # long enough for recovery after a kill on a busy machine
+UNPRIVILEGED_USER = "postgres"  # the account of Debian's package, because the server refuses to run as root
+NO_POSTGRES_REASON = "no PostgreSQL: install Debian's postgresql"
+START_TIMEOUT_S = 90  # long enough for recovery after a kill on a busy machine
 
 
 def find_postgres() -> Path | None:
@@ -37,7 +37,7 @@ def free_port() -> int:
     return port
 
 
-class Postgres:
+class PostgresServer:
     """Runs a PostgreSQL server inside a `with` block, and deletes its data afterwards.
 
     Clients connect over TCP with a password.
@@ -46,7 +46,7 @@ class Postgres:
     def __init__(self) -> None:
         programs = find_postgres()
         if programs is None:
-            raise FileNotFoundError(WITHOUT)
+            raise FileNotFoundError(NO_POSTGRES_REASON)
         self._programs = programs
         self.port = free_port()
         self._password = secrets.token_urlsafe(12)
@@ -55,15 +55,15 @@ class Postgres:
         password = self._folder / "password"
         password.write_text(self._password)
         if os.getuid() == 0:
-            self._as |= {"user": UNPRIVILEGED, "group": UNPRIVILEGED, "extra_groups": []}
+            self._as |= {"user": UNPRIVILEGED_USER, "group": UNPRIVILEGED_USER, "extra_groups": []}
             for path in (self._folder, password):
-                shutil.chown(path, UNPRIVILEGED, UNPRIVILEGED)
+                shutil.chown(path, UNPRIVILEGED_USER, UNPRIVILEGED_USER)
         made = [programs / "initdb", "-D", self._folder / "data", "-U", USER, "--auth=scram-sha-256"]
         made += [f"--pwfile={password}", "--encoding=UTF8", "--locale=C", "--no-sync"]
         subprocess.run(made, check=True, stdout=subprocess.DEVNULL, **self._as)
         self._process: subprocess.Popen[bytes] | None = None
 
-    def __enter__(self) -> Postgres:
+    def __enter__(self) -> PostgresServer:
         self.start()
         return self
 
@@ -83,7 +83,7 @@ class Postgres:
         command += ["-c", "listen_addresses=127.0.0.1", "-c", "unix_socket_directories=", "-c", "max_connections=300"]
         with (self._folder / "log").open("ab") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True, **self._as)
-        ends = time.monotonic() + START_SECONDS
+        ends = time.monotonic() + START_TIMEOUT_S
         while not self._answers():
             told = (self._folder / "log").read_text()[-2000:]
             assert self._process.poll() is None, told

@@ -59,7 +59,7 @@ def write_program(path: Path, program: str) -> None:
     path.chmod(0o755)
 
 
-class Slurm:
+class FakeSlurm:
     """A simulated SLURM; `asked` lists the calls of scontrol, and `state` sets the job state that squeue prints."""
 
     def __init__(self, folder: Path, nodes: int = 2) -> None:
@@ -118,7 +118,7 @@ def processes_with(text: str) -> list[int]:
     return found
 
 
-def end_all_with(text: str) -> None:
+def kill_processes_with(text: str) -> None:
     """Kill the processes that a failed test left running."""
     for pid in processes_with(text):
         os.kill(pid, signal.SIGKILL)

@@ -11,10 +11,10 @@ from harness.specs.pretraining import Pretrain
 from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import pretrain
 
-EXAMPLES = {name: CHECKOUT / "examples" / "methods" / f"{name}.py" for name in ("barlow_twins", "vicreg")}
+EXAMPLE_METHODS = {name: CHECKOUT / "examples" / "methods" / f"{name}.py" for name in ("barlow_twins", "vicreg")}
 
 
-def own(path: Path, **how: Any) -> Pretrain:
+def own_method_spec(path: Path, **how: Any) -> Pretrain:
     """Return a small pretraining with the method in a file; `how` is passed on to `pretrain`."""
     told = {name.removeprefix("objective."): value for name, value in method_settings(path, path.name).items()}
     return pretrain({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)

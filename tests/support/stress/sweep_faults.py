@@ -1,7 +1,21 @@
 """Run a sweep that reports to an MLflow server with PostgreSQL, and disturb the processes and files involved."""
 
 from __future__ import annotations
-
+from collections.abc import Callable
+from concurrent.futures import Future
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from contextlib import suppress
+from dataclasses import dataclass
+from harness.core.atomic_write import write_atomically
+from harness.tracking.runs_folder import RunsFolder
+from pathlib import Path
+from tests.support import STARTUP_FOLDER
+from tests.support.checkout import Checkout
+from tests.support.programs.mlflow_server import MlflowServer
+from tests.support.programs.postgres import PostgresServer
+from tests.support.stress.sweep_outcome import last_step
+from tests.support.stress.sweep_outcome import processes
 import json
 import os
 import random
@@ -9,19 +23,6 @@ import resource
 import signal
 import subprocess
 import time
-from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass
-from pathlib import Path
-
-from harness.core.atomic_write import write_atomically
-from harness.tracking.runs_folder import RunsFolder
-from tests.support import STARTUP
-from tests.support.checkout import Checkout
-from tests.support.programs.mlflow_server import Server
-from tests.support.programs.postgres import Postgres
-from tests.support.stress.sweep_outcome import last_step, processes
 
 COMMAND = ("run", "table5b", "--seeds", "1")
 # the command that gives a program process ids of its own, as a container does
@@ -71,12 +72,12 @@ class Disturbed:
         self._isolations: list[tuple[str, ...]] = [(), ISOLATED] if rival else [()]
         self._checkout, self._updates, self._say = checkout, updates, say
         self._folder = checkout.home.parent
-        self._postgres = Postgres()
-        self._server = Server(self._folder, self._postgres.uri)
+        self._postgres = PostgresServer()
+        self._server = MlflowServer(self._folder, self._postgres.uri)
         self.uri = self._server.uri
         clock = self._folder / "clock"
         clock.mkdir()
-        (clock / "sitecustomize.py").write_text((STARTUP / "sitecustomize.py").read_text() + CHANGED_CLOCK)
+        (clock / "sitecustomize.py").write_text((STARTUP_FOLDER / "sitecustomize.py").read_text() + CHANGED_CLOCK)
         self._clock_step_s = clock / "step_s"
         self._clock_step_s.write_text("0")
         self._variables = {"MLFLOW_TRACKING_URI": self.uri, "HARNESS_DATA": data, "PYTHONPATH": str(clock)}
@@ -234,7 +235,7 @@ class Disturbed:
         return "SIGKILL to the driver; the same command again"
 
     def _kill_server(self, fault: Fault, _: random.Random) -> str:
-        service: Server | Postgres = self._server if fault.kind == "server" else self._postgres
+        service: MlflowServer | PostgresServer = self._server if fault.kind == "server" else self._postgres
         if fault.kind in self._starting:
             self._starting[fault.kind].result()
         service.kill()
