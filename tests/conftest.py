@@ -35,7 +35,8 @@ from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import PREFIX, SqliteStore
-from tests.support import RAY_TEST_ENVIRONMENT, copy_declarations, python_path
+from tests.support import copy_declarations, python_path
+from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
 if not torch.cuda.is_available():  # tests.support.accelerator pretends to be a GPU
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.

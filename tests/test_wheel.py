@@ -20,7 +20,8 @@ from packaging.utils import canonicalize_name
 
 import harness
 from harness.tracking.git_commit import current_commit
-from tests.support import CHECKOUT, RAY_TEST_ENVIRONMENT, copy_declarations, python_path
+from tests.support import CHECKOUT, copy_declarations, python_path
+from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
 BUILD = "import sys; from setuptools.build_meta import build_wheel; build_wheel(sys.argv[1])"
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")

@@ -1,17 +1,19 @@
 """Test the whole pipeline on small runs through the command line: YAML, Ray, training, MLflow and the table."""
 
 from __future__ import annotations
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from tests.support.checkout import CELLS
-from tests.support.checkout import Checkout
-from tests.support.checkout import edit_yaml
-from tests.support.processes import Child
+
 import csv
 import json
-import pytest
 import signal
 import subprocess
+
+import pytest
+
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.runs_folder import RunsFolder
+from tests.support.checkout import CELLS, Checkout
+from tests.support.processes import Child
+from tests.support.yaml_files import edit_yaml
 
 pytestmark = [pytest.mark.ray, pytest.mark.timeout(1200)]
 WILD = "wild"

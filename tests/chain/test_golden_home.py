@@ -5,16 +5,17 @@ tests/golden/home/small.tar.gz holds two finished runs of Table 5b, a pretrainin
 """
 
 from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
 from harness.config.expand import expand
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
-from pathlib import Path
-from tests.support.checkout import Checkout
-from tests.support.checkout import checkout_with_golden_home
-from tests.support.checkout import csv_matches_golden
-import pytest
+from tests.support.checkout import Checkout, checkout_with_golden_home, csv_matches_golden
 
 UPDATES = 20
 REPORT = ("report", "table5b", "--seeds", "1")

@@ -28,11 +28,13 @@ from harness.tracking.lease import read_lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from tests.support import RAY_HEAD_OPTIONS, python_path
-from tests.support.checkout import Checkout, edit_yaml
+from tests.support import python_path
+from tests.support.checkout import Checkout
 from tests.support.planted_faults import assert_rehearsal_finds
 from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks
+from tests.support.ray_settings import RAY_HEAD_OPTIONS
+from tests.support.yaml_files import edit_yaml
 
 pytest.importorskip("ray")
 from ray.cluster_utils import Cluster

@@ -1,14 +1,15 @@
 """Execute a pretraining and every evaluation of classes on a folder of own images."""
 
 from __future__ import annotations
-from harness.data.raw_files.synthetic import encode_jpeg
-from harness.data.raw_files.synthetic import generate_picture
-from harness.data.raw_files.synthetic import write_file
-from harness.tracking.runs_folder import RunsFolder
+
 from pathlib import Path
-from tests.support.checkout import Checkout
-from tests.support.checkout import edit_yaml
+
 import pytest
+
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.tracking.runs_folder import RunsFolder
+from tests.support.checkout import Checkout
+from tests.support.yaml_files import edit_yaml
 
 TESTED = {
     "linear_imagenet": "linear_imagenet.top1",

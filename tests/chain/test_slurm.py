@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from harness.tracking.metric_log import MetricLog
-from tests.support import CHECKOUT, RAY_TEST_ENVIRONMENT, python_path
+from tests.support import CHECKOUT, python_path
 from tests.support.checkout import CELLS, Checkout
 from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with
+from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
 SCRIPT = "shared.sbatch"
 

@@ -19,7 +19,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import open_tracking_store
 from harness.tracking.sync import sync_runs
-from tests.support.programs.postgres import free_port
+from tests.support.programs.ports import free_port
 
 
 @pytest.fixture(autouse=True)

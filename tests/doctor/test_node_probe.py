@@ -21,7 +21,7 @@ from harness.doctor.packages import check_node_versions
 from harness.doctor.storage import open_folder_probe, reply_path
 from harness.planning.site import Site
 from harness.scheduling.versions import package_versions
-from tests.support import RAY_HEAD_OPTIONS
+from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
 OWN = ["open files", "shared memory", "memory", "gpus"]
 QUESTION = NodeCheckSettings(machine="cpu", scratch=None)

@@ -1,20 +1,21 @@
 """Check that a pretraining executes the copy of its method in its own folder."""
 
 from __future__ import annotations
+
+import json
+import shutil
 from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
 from harness.core.errors import ConfigError
 from harness.execution.standalone import train
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain
-from harness.specs.run_key import run_key
+from harness.specs.run_key import plain, run_key
 from harness.tracking.runs_folder import RunsFolder
-from pathlib import Path
-from tests.support.runs.own_methods import EXAMPLE_METHODS
-from tests.support.runs.own_methods import own_method_spec
-import json
-import pytest
-import shutil
+from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 
 
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)

@@ -24,7 +24,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
 from tests.support import copy_declarations
-from tests.support.programs.postgres import free_port
+from tests.support.programs.ports import free_port
 
 SECRET, PART = "hunter2-S3cr/t@x", "S3cr"  # this password contains an unescaped slash and at sign
 KEY = "0" * 16

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-import yaml
 
-from tests.support import CHECKOUT, GOLDEN_FOLDER, RAY_TEST_ENVIRONMENT
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
+from tests.support.yaml_files import edit_yaml
 
 CELLS = ("byol", "simclr")
 
@@ -100,17 +101,3 @@ def csv_matches_golden(built: Path, kept: Path) -> bool:
     """Return whether a table's CSV contains everything that an earlier version wrote; new columns are allowed."""
     now, then = (pd.read_csv(path, dtype=str) for path in (built, kept))
     return bool(now[list(then)].equals(then))
-
-
-class edit_yaml:  # noqa: N801  # lower case because it reads as `with edited(path) as content`
-    """Opens a YAML file as Python objects and writes the changes back."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-
-    def __enter__(self) -> Any:
-        self.content = yaml.safe_load(self.path.read_text())
-        return self.content
-
-    def __exit__(self, *error: object) -> None:
-        self.path.write_text(yaml.safe_dump(self.content, sort_keys=False))

@@ -1,10 +1,12 @@
 """Generate results and curves by a fixed rule, so that tests know every number that a table or figure must show."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterable
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+
+import math
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from harness.config.expand import declared_cells, expand
 from harness.config.expanded_table import Expansion
 from harness.config.table_file import table_ids
 from harness.reporting.figures.learning_curves import CurveReader
@@ -19,8 +21,6 @@ from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.store import TrackedRun
-from pathlib import Path
-import math
 
 StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
 CURVE_METRICS = ("loss", "align", "uniform", "representation_norm", "projection_norm", "online_top1")

@@ -1,16 +1,18 @@
 """Build a report in which runs of every state occur, with random but reproducible numbers near the paper's."""
 
 from __future__ import annotations
+
+import random
 from collections.abc import Iterable
-from dataclasses import dataclass
-from dataclasses import field
-from harness.config.expand import declared_cells
-from harness.config.expand import expand
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from harness.config.expand import declared_cells, expand
 from harness.config.expanded_table import Member
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.page import Report
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
@@ -19,19 +21,19 @@ from harness.specs.metrics import METRICS
 from harness.specs.run_key import plain
 from harness.specs.untrained import RandomEncoder
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record
-from harness.tracking.record import RunState
+from harness.tracking.record import Record, RunState
 from harness.tracking.store import TrackedRun
-from pathlib import Path
-from typing import Any
-import random
 
 TRANSFER_METRICS = tuple(
     name for name in METRICS if name.startswith(("transfer.", "segmentation.", "detection.", "depth."))
 )
 SCORE_METRICS = ("linear_imagenet.top1", "linear_imagenet.top5", "linear_raft.top1", *TRANSFER_METRICS)
 RANDOM_STATES: tuple[RunState | None, ...] = (*["done"] * 30, "failed", "diverged", "running", None, None)
-FIXED_STATES: tuple[RunState, ...] = ("failed", "diverged", "running")  # the states of seed 0 in the second to fourth cell
+FIXED_STATES: tuple[RunState, ...] = (
+    "failed",
+    "diverged",
+    "running",
+)  # the states of seed 0 in the second to fourth cell
 
 
 @dataclass

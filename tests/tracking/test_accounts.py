@@ -26,7 +26,8 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
 from tests.support import CHECKOUT
-from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres, free_port
+from tests.support.programs.ports import free_port
+from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
 DOCKER = CHECKOUT / "cluster" / "docker"

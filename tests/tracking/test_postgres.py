@@ -1,31 +1,28 @@
 """Check that nothing is lost, duplicated or blocked if MLflow's PostgreSQL is killed while many processes write."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterator
+
+import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from mlflow.tracking import MlflowClient
+
 from harness.tracking import mlflow_store
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.metric_log import MetricPoint
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import EXPERIMENT_NAME
-from harness.tracking.store import TrackingError
+from harness.tracking.store import EXPERIMENT_NAME, TrackingError
 from harness.tracking.sync import sync_runs
-from mlflow.tracking import MlflowClient
-from pathlib import Path
 from tests.support.programs.mlflow_server import MlflowServer
-from tests.support.programs.postgres import NO_POSTGRES_REASON
-from tests.support.programs.postgres import PostgresServer
-from tests.support.programs.postgres import find_postgres
+from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
 from tests.support.stress.mlflow_points import difference
-from tests.support.stress.store_writers import Counts
-from tests.support.stress.store_writers import write_all
-from typing import Any
-import pytest
-import time
+from tests.support.stress.store_writers import Counts, write_all
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
 KEY = "a" * 16

@@ -1,19 +1,20 @@
 """Check that no number is lost or duplicated if a real MLflow server dies, returns, or loses its data."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterator
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from mlflow.tracking import MlflowClient
+
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import EXPERIMENT_NAME
-from harness.tracking.store import TrackingError
+from harness.tracking.store import EXPERIMENT_NAME, TrackingError
 from harness.tracking.sync import sync_runs
-from mlflow.tracking import MlflowClient
-from pathlib import Path
 from tests.support.programs.mlflow_server import MlflowServer
-import pytest
 
 pytestmark = pytest.mark.server
 KEY = "a" * 16

@@ -29,7 +29,7 @@ from harness.data.storage.manifest import image_list_sha256
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SourceDataset, SourceImage
 from harness.specs.datasets import DATASETS, Facts
-from tests.support import small_disk
+from tests.support.small_disk import mount_small_disk
 
 FACTS = Facts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")
 SPLITS = {"train": [0, 2, 3, 5, 7, 8], "valid": [1, 6], "test": [4, 9, 10, 12]}  # image 11 is in no split
@@ -380,7 +380,7 @@ def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monke
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Path]:
     """Mount a file system of 2 MB, which is too small for the digits dataset."""
-    yield from small_disk(tmp_path / "small", megabytes=2)
+    yield from mount_small_disk(tmp_path / "small", megabytes=2)
 
 
 def test_a_full_disk(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import Checkpoints
-from tests.support import small_disk
+from tests.support.small_disk import mount_small_disk
 
 Tiny = tuple[Pretrain, Linear]
 
@@ -30,7 +30,7 @@ Tiny = tuple[Pretrain, Linear]
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[Path]:
     """Mount a file system of 6 MB."""
-    yield from small_disk(tmp_path / "small", megabytes=6)
+    yield from mount_small_disk(tmp_path / "small", megabytes=6)
 
 
 def fill(folder: Path) -> None:

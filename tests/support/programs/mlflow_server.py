@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from tests.support.programs.postgres import free_port
+from tests.support.programs.ports import free_port
 
 START_TIMEOUT_S = 180  # long enough to create a database on a busy machine, or to wait for one that is down
 

@@ -6,13 +6,14 @@ import os
 import secrets
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+
+from tests.support.programs.ports import free_port
 
 USER = "harness"
 DATABASE = "mlflow"
@@ -28,13 +29,6 @@ def find_postgres() -> Path | None:
         return debian[-1].parent
     initdb = shutil.which("initdb")
     return None if initdb is None else Path(initdb).parent
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-    return port
 
 
 class PostgresServer:

@@ -7,24 +7,22 @@ sweep of the same table runs beside it in another PID namespace, as in a contain
 """
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Sequence
-from harness.tracking.runs_folder import RunsFolder
-from pathlib import Path
-from tests.support.checkout import Checkout
-from tests.support.checkout import edit_yaml
-from tests.support.stress.sweep_faults import COMMAND
-from tests.support.stress.sweep_faults import Disturbed
-from tests.support.stress.sweep_faults import Fault
-from tests.support.stress.sweep_outcome import check
-from tests.support.stress.sweep_outcome import last_step
-from typing import Any
+
 import argparse
 import random
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from harness.tracking.runs_folder import RunsFolder
+from tests.support.checkout import Checkout
+from tests.support.stress.sweep_faults import COMMAND, Disturbed, Fault
+from tests.support.stress.sweep_outcome import check, last_step
+from tests.support.yaml_files import edit_yaml
 
 LASTING = ("server", "postgres", "frozen", "files", "disk")
 KINDS = ("worker", "driver", "bit", "clock", *LASTING)

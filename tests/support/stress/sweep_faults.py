@@ -1,21 +1,7 @@
 """Run a sweep that reports to an MLflow server with PostgreSQL, and disturb the processes and files involved."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from concurrent.futures import Future
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from contextlib import suppress
-from dataclasses import dataclass
-from harness.core.atomic_write import write_atomically
-from harness.tracking.runs_folder import RunsFolder
-from pathlib import Path
-from tests.support import STARTUP_FOLDER
-from tests.support.checkout import Checkout
-from tests.support.programs.mlflow_server import MlflowServer
-from tests.support.programs.postgres import PostgresServer
-from tests.support.stress.sweep_outcome import last_step
-from tests.support.stress.sweep_outcome import processes
+
 import json
 import os
 import random
@@ -23,6 +9,19 @@ import resource
 import signal
 import subprocess
 import time
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness.core.atomic_write import write_atomically
+from harness.tracking.runs_folder import RunsFolder
+from tests.support import STARTUP_FOLDER
+from tests.support.checkout import Checkout
+from tests.support.programs.mlflow_server import MlflowServer
+from tests.support.programs.postgres import PostgresServer
+from tests.support.stress.sweep_outcome import last_step, processes
 
 COMMAND = ("run", "table5b", "--seeds", "1")
 # the command that gives a program process ids of its own, as a container does
