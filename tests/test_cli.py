@@ -298,7 +298,7 @@ def test_every_verb_has_its_file(verb: str, capsys: pytest.CaptureFixture[str]) 
     with pytest.raises(SystemExit) as left:
         main([verb, "--help"])
     assert left.value.code == 0
-    assert capsys.readouterr().out.startswith(f"usage: harness {verb} [-h] ")
+    assert capsys.readouterr().out.startswith(f"usage: harness {verb} [-h]")
 
 
 LIBRARIES_OF_A_COMMAND = """
