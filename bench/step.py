@@ -44,7 +44,8 @@ from harness.models.pass_cost import multiply_adds
 from harness.specs.base import Precision
 from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
-from harness.training.distributed import Ranks, _Exchange
+from harness.training.distributed import Ranks
+from harness.training.gradient_exchange import _Exchange
 from harness.training.precision import prepare_device
 from harness.training.state import build_state
 from harness.training.step import Plan, group_loss, update

@@ -21,9 +21,9 @@ from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample, write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import Pretrain
-from harness.training.batches import LookAhead
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
+from harness.training.prefetch import LookAhead
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.runs.small_pretrainings import VIEW

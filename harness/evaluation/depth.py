@@ -1,30 +1,32 @@
 """Train and test a network for depth estimation, which consists of an encoder and up-projection blocks."""
 
 from __future__ import annotations
-
+from collections.abc import Callable
 from collections.abc import Iterator
-
-import numpy as np
-import torch
-from torch import Tensor, nn
-
 from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, DepthTrainTransform
+from harness.data.loading.depth_frames import DepthBatch
+from harness.data.loading.depth_frames import DepthTestTransform
+from harness.data.loading.depth_frames import DepthTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.depth_errors import DepthTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, take
-from harness.methods.supervised import reverse_huber
+from harness.evaluation.selection import Scores
+from harness.evaluation.selection import take
 from harness.models import norm
-from harness.models.pixel_networks import FILTERS, DepthNetwork
+from harness.models.pixel_networks import DepthNetwork
+from harness.models.pixel_networks import FILTERS
 from harness.models.resnet import ResNet
 from harness.specs.depth import Depth
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_base import FinetuneBase
+from harness.training.finetune_task import FinetuneBase
 from harness.training.step import descend
 from harness.training.supervised import descended
+from torch import Tensor
+from torch import nn
+import numpy as np
+import torch
 
 PAPERS_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
 SCORE_BATCH = 16
@@ -104,3 +106,24 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
 def filters(encoder: ResNet) -> tuple[int, ...]:
     """Return the number of filters in each up-projection, which is proportional to the encoder's number of features."""
     return tuple(number * encoder.features // PAPERS_FEATURES for number in FILTERS)
+
+
+SHARE = 0.2  # errors above this fraction of the largest error in the batch are squared
+
+
+def reverse_huber(predicted: Tensor, depth: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
+    """Return the reverse Huber loss of the depth errors x = predicted - depth, which is 1/P sum_p b(x_p).
+
+    b(x) = |x| if |x| <= c, else (x^2 + c^2) / (2 c), with c = 0.2 max |x|, which is treated as a constant in the
+    gradient. Only pixels whose depth was measured (finite and positive) count. The sum contains the pixels of this
+    process, but the maximum is computed over the pixels of all processes. P is the mean number of pixels per process,
+    so the losses of the processes must be averaged. `gather` concatenates a tensor over the processes.
+    """
+    known = torch.isfinite(depth) & (depth > 0)
+    x = (predicted - depth.where(known, predicted.detach())).where(known, 0).abs()
+    c = SHARE * gather(x.detach().max()[None]).max()
+    # a positive c avoids 0 / 0 if all errors are 0; the loss and its gradient are then 0
+    c = c.clamp_min(torch.finfo(x.dtype).tiny)
+    loss = torch.where(x <= c, x, (x.square() + c.square()) / (2 * c)).sum()
+    pixels = gather(known.sum()[None].to(x.dtype)).mean()
+    return loss / pixels.clamp_min(1)

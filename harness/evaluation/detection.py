@@ -23,7 +23,7 @@ from harness.specs.detection import Detection
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_base import FinetuneBase
+from harness.training.finetune_task import FinetuneBase
 from harness.training.schedules import tenths
 from harness.training.step import descend
 from harness.training.supervised import descended

@@ -20,7 +20,7 @@ from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import held_out
 from harness.methods.supervised import flags_loss, supervised_loss
 from harness.models import norm
-from harness.models.byol_networks import Classifier
+from harness.models.heads import Classifier
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors, save_tensors
 from harness.specs.datasets import DATASETS, RecordType
@@ -28,7 +28,7 @@ from harness.specs.finetune import Finetune
 from harness.training import invariants
 from harness.training.batches import Feed, TrainingBatch
 from harness.training.distributed import Ranks
-from harness.training.finetune_base import FinetuneBase
+from harness.training.finetune_task import FinetuneBase
 from harness.training.loop import Diverged
 from harness.training.precision import parameters_type, said_of
 from harness.training.schedules import cosine, peak_learning_rate, total_updates

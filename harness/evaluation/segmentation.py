@@ -1,21 +1,18 @@
 """Train and score a network for semantic segmentation, which consists of an encoder and a fully convolutional head."""
 
 from __future__ import annotations
-
+from collections.abc import Callable
 from collections.abc import Iterator
-
-import numpy as np
-import torch
-from torch import Tensor, nn
-
 from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
+from harness.data.loading.segmentation_crops import MaskBatch
+from harness.data.loading.segmentation_crops import SegmentationTestTransform
+from harness.data.loading.segmentation_crops import SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.mean_iou import MaskTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, held_out
-from harness.methods.supervised import pixel_loss
+from harness.evaluation.selection import Scores
+from harness.evaluation.selection import held_out
 from harness.models import norm
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
@@ -23,10 +20,15 @@ from harness.specs.segmentation import Segmentation
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_base import FinetuneBase
+from harness.training.finetune_task import FinetuneBase
 from harness.training.schedules import tenths
 from harness.training.step import descend
 from harness.training.supervised import descended
+from torch import Tensor
+from torch import nn
+from torch.nn import functional as F
+import numpy as np
+import torch
 
 SCORE_BATCH = 16
 
@@ -115,3 +117,21 @@ class SegmentationTraining(FinetuneBase[FCN]):
     def _images(self, batch: MaskBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
         return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.classifier.weight.dtype)
+
+
+def pixel_loss(logits: Tensor, mask: Tensor, *, void: int, gather: Callable[[Tensor], Tensor]) -> Tensor:
+    """Return -1/P sum_p ln softmax(logits_p)[mask_p] over the P pixels that are not `void`.
+
+    The sum contains only the pixels of this process. P is the mean number of pixels per process that are not `void`, so
+    the losses of the processes must be averaged.
+
+    Args:
+        logits: The logits of each class for each pixel, (B, C, H, W).
+        mask: The class of each pixel, (B, H, W).
+        void: The mask value of pixels that are ignored.
+        gather: A function that concatenates a tensor over the processes.
+
+    """
+    total = F.cross_entropy(logits, mask.long(), ignore_index=void, reduction="sum")
+    pixels = gather((mask != void).sum()[None].to(total.dtype)).mean()
+    return total / pixels.clamp_min(1)

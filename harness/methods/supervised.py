@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 
-import torch
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -36,42 +34,3 @@ def least_loss(classes: int, smoothing: float) -> float:
     other = smoothing / classes
     label = 1 - smoothing + other
     return -sum(n * q * math.log(q) for n, q in ((1, label), (classes - 1, other)) if q > 0)
-
-
-def pixel_loss(logits: Tensor, mask: Tensor, *, void: int, gather: Callable[[Tensor], Tensor]) -> Tensor:
-    """Return -1/P sum_p ln softmax(logits_p)[mask_p] over the P pixels that are not `void`.
-
-    The sum contains only the pixels of this process. P is the mean number of pixels per process that are not `void`, so
-    the losses of the processes must be averaged.
-
-    Args:
-        logits: The logits of each class for each pixel, (B, C, H, W).
-        mask: The class of each pixel, (B, H, W).
-        void: The mask value of pixels that are ignored.
-        gather: A function that concatenates a tensor over the processes.
-
-    """
-    total = F.cross_entropy(logits, mask.long(), ignore_index=void, reduction="sum")
-    pixels = gather((mask != void).sum()[None].to(total.dtype)).mean()
-    return total / pixels.clamp_min(1)
-
-
-SHARE = 0.2  # errors above this fraction of the largest error in the batch are squared
-
-
-def reverse_huber(predicted: Tensor, depth: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
-    """Return the reverse Huber loss of the depth errors x = predicted - depth, which is 1/P sum_p b(x_p).
-
-    b(x) = |x| if |x| <= c, else (x^2 + c^2) / (2 c), with c = 0.2 max |x|, which is treated as a constant in the
-    gradient. Only pixels whose depth was measured (finite and positive) count. The sum contains the pixels of this
-    process, but the maximum is computed over the pixels of all processes. P is the mean number of pixels per process,
-    so the losses of the processes must be averaged. `gather` concatenates a tensor over the processes.
-    """
-    known = torch.isfinite(depth) & (depth > 0)
-    x = (predicted - depth.where(known, predicted.detach())).where(known, 0).abs()
-    c = SHARE * gather(x.detach().max()[None]).max()
-    # a positive c avoids 0 / 0 if all errors are 0; the loss and its gradient are then 0
-    c = c.clamp_min(torch.finfo(x.dtype).tiny)
-    loss = torch.where(x <= c, x, (x.square() + c.square()) / (2 * c)).sum()
-    pixels = gather(known.sum()[None].to(x.dtype)).mean()
-    return loss / pixels.clamp_min(1)

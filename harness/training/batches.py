@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import numpy as np
@@ -27,6 +27,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import Pretrain
 from harness.specs.views import View
 from harness.training.distributed import Ranks, from_all_ranks
+from harness.training.prefetch import LookAhead, _tensors_in
 
 if TYPE_CHECKING:
     from harness.specs.finetune import Finetune
@@ -36,66 +37,6 @@ CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many image
 
 T = TypeVar("T")
 Made = TypeVar("Made")
-
-
-class LookAhead(Generic[T]):
-    """Iterates over batches. On a GPU, the next batch is prepared during each update, in a separate CUDA stream.
-
-    A batch is a tensor, or a list, tuple or dataclass of tensors.
-    """
-
-    def __init__(self, batches: Iterator[T], device: torch.device) -> None:
-        self._batches, self._device = batches, device
-        self._waits: list[tuple[torch.cuda.Event, torch.cuda.Event]] = []
-
-    def __iter__(self) -> Iterator[T]:
-        return self._ahead() if has_streams(self._device) else self._batches
-
-    def stalled_ms(self) -> float | None:
-        """Return the mean time in milliseconds that updates have waited for a batch since the last call.
-
-        The result is None without a GPU.
-        """
-        done, self._waits = self._waits, []
-        if not done:
-            return None
-        done[-1][1].synchronize()
-        return sum(before.elapsed_time(after) for before, after in done) / len(done)
-
-    def _ahead(self) -> Iterator[T]:
-        side = torch.cuda.Stream(self._device)
-        # the main stream may still be computing tensors from which the next batch is made
-        side.wait_stream(torch.cuda.current_stream(self._device))
-
-        def following() -> T | None:
-            with torch.cuda.stream(side):
-                return next(self._batches, None)
-
-        batch = following()
-        while batch is not None:
-            main = torch.cuda.current_stream(self._device)
-            before, after = (torch.cuda.Event(enable_timing=True) for _ in range(2))
-            before.record(main)
-            main.wait_stream(side)
-            for tensor in _tensors_in(batch):
-                # without `record_stream`, torch could reuse the tensor's memory before the update has finished
-                tensor.record_stream(main)
-            ready = following()
-            after.record(main)  # if the loader is slow, the process waits in `following`, and the GPU has nothing to do
-            self._waits.append((before, after))
-            yield batch
-            batch = ready
-
-
-def _tensors_in(batch: object) -> Iterator[Tensor]:
-    if isinstance(batch, Tensor):
-        yield batch
-    elif isinstance(batch, list | tuple):
-        for part in batch:
-            yield from _tensors_in(part)
-    elif is_dataclass(batch):
-        for field in fields(batch):
-            yield from _tensors_in(getattr(batch, field.name))
 
 
 class StreamFeed(ABC, Generic[T]):

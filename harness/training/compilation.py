@@ -6,24 +6,28 @@ of equal shape are compiled only once, which shortens the compilation of a whole
 """
 
 from __future__ import annotations
-
-import copy
-import warnings
-from collections.abc import Callable, Iterable
-from typing import Any
-
-import torch
-from torch import Tensor, nn
-from torch.nn import functional as F
-
-from harness.core.devices import can_compile_kernels, compiler_warning
-from harness.models.byol_networks import MLP
+from collections.abc import Callable
+from collections.abc import Iterable
+from harness.core.devices import can_compile_kernels
+from harness.core.devices import compiler_warning
+from harness.models.heads import MLP
 from harness.models.norm import norms
-from harness.models.resnet import Basic, Bottleneck, ResNet, Stem
+from harness.models.resnet import Basic
+from harness.models.resnet import Bottleneck
+from harness.models.resnet import ResNet
+from harness.models.resnet import Stem
 from harness.specs.base import Precision
 from harness.training.distributed import from_all_ranks
 from harness.training.precision import networks_precision
-from harness.training.state import State, SupervisedState
+from harness.training.state import State
+from harness.training.state import SupervisedState
+from torch import Tensor
+from torch import nn
+from torch.nn import functional as F
+from typing import Any
+import copy
+import torch
+import warnings
 
 Backend = str | Callable[..., Any]  # the type of the argument `backend` of torch.compile
 BLOCKS = (Stem, Basic, Bottleneck, MLP)

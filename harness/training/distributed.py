@@ -1,16 +1,9 @@
-"""Exchange gradients, batch statistics and other values between the processes that train a network.
-
-Gradients are averaged while the backward pass is still computing more gradients.
-
-torch's DistributedDataParallel also averages gradients, but only for a single module whose forward pass it controls.
-DistributedDataParallel does not suit our updates, which involve several networks, several passes whose gradients are
-added up, and layers that exchange data between processes.
-"""
+"""Describe the processes that train a network together, and exchange values between them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -21,12 +14,10 @@ import torch.distributed as dist
 from torch import Tensor
 
 from harness.training.batch_plan import BatchPlan, BatchPlanError
+from harness.training.gradient_exchange import averaging
 
 T = TypeVar("T")
 CPU = torch.device("cpu")
-
-# gradients are sent in parts of this size, which is large enough to use the full speed of the connection
-BUCKET_BYTES = 25 << 20
 
 
 def world_and_rank() -> tuple[int, int]:
@@ -193,88 +184,3 @@ class _Gather(torch.autograd.Function):
 def gather(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     """Concatenate the tensors `local` of all processes along the first dimension; all must have the same shape."""
     return _Gather.apply(local, group)
-
-
-@contextmanager
-def averaging(parameters: Sequence[Tensor], world: int, during_backward: bool = True) -> Iterator[None]:
-    """Average each parameter's gradient over the ranks, after the backward pass inside the `with` block.
-
-    `during_backward` sends gradients as soon as they are ready, instead of all at the end.
-    """
-    if world == 1:
-        yield
-        return
-    exchange = _Exchange([parameter for parameter in parameters if parameter.requires_grad], world)
-    hooks = [
-        parameter.register_post_accumulate_grad_hook(exchange.arrival(number))
-        for number, bucket in enumerate(exchange.buckets if during_backward else [])
-        for parameter in bucket
-    ]
-    try:
-        yield
-    finally:
-        for hook in hooks:
-            hook.remove()
-    exchange.finish()
-
-
-class _Exchange:
-    """Sends each group of gradients to the other processes when it is complete; all processes use the same order."""
-
-    def __init__(self, parameters: Sequence[Tensor], world: int) -> None:
-        self._world = world
-        self.buckets = _buckets(parameters[::-1])  # the gradients of the last layers are ready first
-        self._missing = [len(bucket) for bucket in self.buckets]
-        self._sent = 0
-        self._under_way: list[tuple[list[Tensor], Tensor, dist.Work]] = []
-
-    def arrival(self, number: int) -> Callable[[Tensor], None]:
-        """Return a function that torch should call when a gradient of group `number` is ready."""
-
-        def arrived(_parameter: Tensor) -> None:
-            self._missing[number] -= 1
-            while self._sent < len(self.buckets) and not self._missing[self._sent]:
-                self._send()
-
-        return arrived
-
-    def finish(self) -> None:
-        """Send all remaining groups of gradients, even incomplete ones, and store the mean gradients."""
-        while self._sent < len(self.buckets):
-            self._send()
-        for parameters, sums, work in self._under_way:
-            work.wait()
-            means = sums.div_(self._world)
-            for parameter, part in zip(parameters, means.split([p.numel() for p in parameters]), strict=True):
-                parameter.grad = part.as_strided(parameter.shape, parameter.stride())
-
-    def _send(self) -> None:
-        reached = [parameter for parameter in self.buckets[self._sent] if parameter.grad is not None]
-        self._sent += 1
-        if reached:
-            flat = torch.cat([_in_memory_order(parameter) for parameter in reached])
-            work = dist.all_reduce(flat, async_op=True)
-            assert work is not None, "all_reduce must return a handle if async_op is set"
-            self._under_way.append((reached, flat, work))
-
-
-def _buckets(parameters: Sequence[Tensor]) -> list[list[Tensor]]:
-    buckets: list[list[Tensor]] = []
-    room = 0
-    for parameter in parameters:
-        size = parameter.numel() * parameter.element_size()
-        if size > room:
-            buckets.append([])
-            room = BUCKET_BYTES
-        buckets[-1].append(parameter)
-        room -= size
-    return buckets
-
-
-def _in_memory_order(parameter: Tensor) -> Tensor:
-    """Return the gradient of a parameter as a one-dimensional tensor, in the parameter's memory order."""
-    gradient = parameter.grad
-    assert gradient is not None
-    if gradient.stride() != parameter.stride():
-        gradient = torch.empty_like(parameter).copy_(gradient)
-    return gradient.detach().as_strided((gradient.numel(),), (1,))

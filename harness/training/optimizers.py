@@ -1,16 +1,13 @@
-"""Create the optimizer of a run, and define LARS (You et al. 2017) as in the paper's released code."""
+"""Create the optimizer of a run: LARS, SGD or Adam."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-import torch
-from torch import Tensor
 from torch.optim import SGD, Adam
 from torch.optim import Optimizer as TorchOptimizer
 
-from harness.core.devices import is_accelerator
+from harness.training.lars import LARS
 
 if TYPE_CHECKING:
     from torch import nn
@@ -58,83 +55,4 @@ def parameter_groups(*modules: nn.Module, multiplier: float = 1.0) -> list[dict[
     return [
         {"params": [p for p in parameters if p.ndim > 1], "adapt": True, "multiplier": multiplier},
         {"params": [p for p in parameters if p.ndim <= 1], "adapt": False, "multiplier": multiplier},
-    ]
-
-
-class LARS(TorchOptimizer):
-    """The optimizer LARS (layer-wise adaptive rate scaling).
-
-    For each weight w with gradient g:
-
-        u = g + weight_decay w
-        u = u * trust |w| / |u|        (unchanged if either norm is 0)
-        m = momentum m + u
-        w = w - lr m
-
-    The order of these steps matters: some other implementations divide by |g| + weight_decay |w|, or multiply by lr
-    before they update the momentum m. Biases and norm parameters, whose group has `adapt` set to False, get neither
-    weight decay nor scaling. The scaling by trust |w| / |u| applies even if weight_decay is 0.
-    """
-
-    def __init__(
-        self,
-        params: Iterable[Tensor] | Iterable[dict[str, Any]],
-        lr: float,
-        weight_decay: float,
-        momentum: float = 0.9,
-        trust: float = 1e-3,
-    ) -> None:
-        defaults = {
-            "lr": lr,
-            "weight_decay": weight_decay,
-            "momentum": momentum,
-            "trust": trust,
-            "adapt": True,
-        }
-        super().__init__(params, defaults)
-
-    @torch.no_grad()
-    def step(self, closure: None = None) -> None:  # type: ignore[override]
-        """Update every parameter that has a gradient."""
-        for group in self.param_groups:
-            weights = [w for w in group["params"] if w.grad is not None]
-            if weights:
-                self._update(group, weights)
-
-    def _update(self, group: dict[str, Any], weights: list[Tensor]) -> None:
-        updates = [w.grad for w in weights if w.grad is not None]
-        if group["adapt"]:
-            updates = _adapted(weights, updates, group["weight_decay"], group["trust"])
-        for w in weights:
-            if not self.state[w]:
-                self.state[w]["momentum"] = torch.zeros_like(w)
-        momenta = [self.state[w]["momentum"] for w in weights]
-        torch._foreach_mul_(momenta, group["momentum"])
-        torch._foreach_add_(momenta, updates)
-        torch._foreach_add_(weights, momenta, alpha=-group["lr"])
-
-
-def _adapted(weights: list[Tensor], gradients: list[Tensor], weight_decay: float, trust: float) -> list[Tensor]:
-    """Return u = g + weight_decay w, multiplied by trust |w| / |u|, without waiting for the GPU."""
-    updates = list(torch._foreach_add(gradients, weights, alpha=weight_decay))
-    w_norms = torch.stack(torch._foreach_norm(weights))
-    u_norms = torch.stack(torch._foreach_norm(updates))
-    ratios = torch.where((w_norms > 0) & (u_norms > 0), trust * w_norms / u_norms, 1.0)
-    torch._foreach_mul_(updates, _factors(ratios, updates))
-    return updates
-
-
-def _factors(ratios: Tensor, updates: list[Tensor]) -> list[Tensor]:
-    """Return the factor for each tensor in a form that `_foreach_mul_` accepts.
-
-    A GPU multiplies all tensors in a few kernels only if each factor is a tensor of the same shape as the tensor that
-    it multiplies. With factors that are single numbers, each tensor would need its own kernel.
-    """
-    if not is_accelerator(ratios.device):
-        return list(ratios.unbind())
-    sizes = [update.numel() for update in updates]
-    repeated = torch.cat([ratio.expand(size) for ratio, size in zip(ratios.unbind(), sizes, strict=True)])
-    return [
-        part.as_strided(update.shape, update.stride())
-        for part, update in zip(repeated.split(sizes), updates, strict=True)
     ]

@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from harness.methods.own_method import OwnMethod
 from harness.models import norm
-from harness.models.byol_networks import MLP, Classifier, Network, Target, classifier, predictor
+from harness.models.heads import MLP, Classifier, Network, Target, classifier, predictor
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer

@@ -10,10 +10,11 @@ from typing import Protocol
 import torch
 from torch import Tensor
 
-from harness.methods.loss import least_squares_prediction, pair_loss
+from harness.methods.ablations import pair_loss
+from harness.methods.optimal_predictor import least_squares_prediction
 from harness.methods.supervised import supervised_loss
 from harness.models import norm
-from harness.models.byol_networks import pass_views
+from harness.models.heads import pass_views
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
 from harness.training.precision import networks_precision, said_of

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from harness.execution import compile_check
 from harness.execution.compile_check import UpdateCheck, compare
-from harness.models.byol_networks import MLP
+from harness.models.heads import MLP
 from harness.models.norm import norms
 from harness.training import compilation
 from harness.training.compilation import TOLERANCES

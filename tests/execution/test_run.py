@@ -25,7 +25,7 @@ from harness.evaluation.selection import held_out
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute
-from harness.models.byol_networks import classifier
+from harness.models.heads import classifier
 from harness.specs.choice import Choice
 from harness.specs.finetune import Finetune
 from harness.specs.linear import Linear

@@ -1,15 +1,13 @@
 """Check the normalisations of Table 20 against their formulas in Appendix G.6 of the BYOL paper."""
 
 from __future__ import annotations
-
+from harness.methods.ablations import EPSILON
+from harness.methods.ablations import distance_loss
+from tests.support.batch_slices import slice_for_ranks
 from typing import Literal
-
 import numpy as np
 import pytest
 import torch
-
-from harness.methods.loss import EPSILON, distance_loss
-from tests.support.batch_slices import slice_for_ranks
 
 Normalization = Literal["layer", "batch", "none"]
 NORMALIZATIONS = ("layer", "batch", "none")

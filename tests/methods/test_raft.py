@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from torch import Tensor
 
-from harness.methods.byol_infonce import bootstrap_loss
-from harness.methods.loss import align_loss
+from harness.methods.raft import align_loss
+from harness.methods.simclr import bootstrap_loss
 
 
 def draw(batch: int = 5, features: int = 4, seed: int = 0) -> list[Tensor]:

@@ -10,8 +10,9 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from harness.methods.byol_infonce import tangential, unit
-from harness.methods.loss import align_loss
+from harness.methods.ablations import tangential
+from harness.methods.byol import unit
+from harness.methods.raft import align_loss
 
 Loss = Callable[[Tensor, Tensor, Tensor, Tensor, float], Tensor]
 

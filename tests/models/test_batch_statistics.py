@@ -11,7 +11,7 @@ import torch.distributed as dist
 from torch import Tensor, nn
 
 from harness.models import norm
-from harness.models.byol_networks import MLP, pass_views
+from harness.models.heads import MLP, pass_views
 from harness.models.norm import commit, norms, set_group, set_views
 from harness.models.resnet import Basic
 from tests.support.ranks import on_two_ranks

@@ -9,7 +9,7 @@ import pytest
 import torch
 from torch import nn
 
-from harness.models.byol_networks import Network, Target, classifier, predictor
+from harness.models.heads import Network, Target, classifier, predictor
 from harness.models.norm import BatchNorm, commit, norms
 from harness.specs.pretraining import Model
 

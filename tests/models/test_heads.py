@@ -6,7 +6,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from harness.models.byol_networks import MLP
+from harness.models.heads import MLP
 from harness.models.norm import BatchNorm, commit
 from tests.support import GOLDEN_FOLDER
 

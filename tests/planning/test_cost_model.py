@@ -13,8 +13,8 @@ from harness.config.expand import expand
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth import filters
-from harness.models.byol_networks import Classifier
 from harness.models.faster_rcnn import POOLED, FasterRCNN
+from harness.models.heads import Classifier
 from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ENCODERS, ResNet

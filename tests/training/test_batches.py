@@ -15,8 +15,9 @@ from torch import Tensor
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import View
 from harness.training import batches
-from harness.training.batches import Feed, LookAhead, StreamFeed, TrainingBatch
+from harness.training.batches import Feed, StreamFeed, TrainingBatch
 from harness.training.distributed import Ranks
+from harness.training.prefetch import LookAhead
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 CPU = torch.device("cpu")

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.models.byol_networks import Classifier
+from harness.models.heads import Classifier
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet, Stem
 from harness.training import compilation

@@ -10,8 +10,9 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from harness.training import distributed
-from harness.training.distributed import Ranks, averaging
+from harness.training import gradient_exchange
+from harness.training.distributed import Ranks
+from harness.training.gradient_exchange import averaging
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import first_of, on_two_ranks
@@ -35,7 +36,7 @@ def loss(net: nn.Sequential, rank: int, seed: int) -> torch.Tensor:
 
 
 def _work(rank: int) -> dict[str, Any]:
-    distributed.BUCKET_BYTES = 2048
+    gradient_exchange.BUCKET_BYTES = 2048
     order: list[str] = []
     all_reduce = dist.all_reduce
 
@@ -103,7 +104,7 @@ def test_groups_do_not_communicate_at_the_same_time(statistics: int, monkeypatch
         return SimpleNamespace(wait=under_way.pop)
 
     monkeypatch.setattr(dist, "all_reduce", watched)
-    monkeypatch.setattr(distributed, "BUCKET_BYTES", 2048)
+    monkeypatch.setattr(gradient_exchange, "BUCKET_BYTES", 2048)
     spec = pretrain(BYOL, update=8, statistics=statistics)
     with first_of(4):
         ranks = Ranks.join(8, statistics)

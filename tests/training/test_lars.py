@@ -9,9 +9,10 @@ import pytest
 import torch
 from torch import nn
 
-from harness.models.byol_networks import MLP
+from harness.models.heads import MLP
 from harness.models.resnet import ResNet
-from harness.training.optimizers import LARS, parameter_groups
+from harness.training.lars import LARS
+from harness.training.optimizers import parameter_groups
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = np.load(GOLDEN_FOLDER / "reference_lars.npz")

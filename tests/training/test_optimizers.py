@@ -10,10 +10,11 @@ import torch
 from torch import nn
 from torch.optim import Optimizer as TorchOptimizer
 
-from harness.models.byol_networks import MLP
+from harness.models.heads import MLP
 from harness.models.resnet import ResNet
 from harness.specs.pretraining import OptimizerSpec
-from harness.training.optimizers import LARS, build_optimizer, parameter_groups
+from harness.training.lars import LARS
+from harness.training.optimizers import build_optimizer, parameter_groups
 
 RATE = 0.3
 

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from safetensors.torch import load_file
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.models.byol_networks import classifier
+from harness.models.heads import classifier
 from harness.models.norm import SEEN, commit, norms
 from harness.training.distributed import Ranks
 from harness.training.supervised import Supervised

@@ -1,14 +1,13 @@
 """Check the closed-form predictor against numpy's least squares."""
 
 from __future__ import annotations
-
+from harness.methods.optimal_predictor import least_squares_prediction
+from harness.methods.optimal_predictor import optimal_predictor
+from tests.support.batch_slices import slice_for_ranks
+from torch import Tensor
 import numpy as np
 import pytest
 import torch
-from torch import Tensor
-
-from harness.methods.loss import least_squares_prediction, optimal_predictor
-from tests.support.batch_slices import slice_for_ranks
 
 
 def draw(batch: int, width: int, rank: int | None = None, dtype: torch.dtype = torch.float32) -> tuple[Tensor, Tensor]:

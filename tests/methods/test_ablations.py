@@ -9,8 +9,9 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.methods.byol_infonce import bootstrap_loss
-from harness.methods.loss import align_loss, distance_loss, pair_loss
+from harness.methods.ablations import distance_loss, pair_loss
+from harness.methods.raft import align_loss
+from harness.methods.simclr import bootstrap_loss
 from harness.specs.pretraining import Objective
 from tests.support.batch_slices import slice_for_ranks
 

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from torch import Tensor
 
-from harness.methods.byol_infonce import bootstrap_loss, regression_loss
+from harness.methods.byol import regression_loss
+from harness.methods.simclr import bootstrap_loss
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = np.load(GOLDEN_FOLDER / "reference_loss.npz")

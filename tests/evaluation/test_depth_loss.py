@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import Tensor
 
-from harness.methods.supervised import reverse_huber
+from harness.evaluation.depth import reverse_huber
 
 
 def alone(x: Tensor) -> Tensor:

@@ -11,31 +11,7 @@ from collections.abc import Callable
 import torch
 from torch import Tensor
 
-# as in the released code, a vector with a squared length below EPSILON is divided by a constant, so that 0 stays 0
-EPSILON = 1e-12
-
-
-def unit(x: Tensor) -> Tensor:
-    """Divide every row by its length, so that its new length is 1."""
-    return x * torch.rsqrt(x.square().sum(1, keepdim=True).clamp_min(EPSILON))
-
-
-def tangential(x: Tensor) -> Tensor:
-    """Return `x` unchanged, but remove the part of its gradient that would change the length of `x`.
-
-    A gradient g becomes g - <g, u> u with u = unit(x). For vectors of length 1, this function replaces the gradient of
-    |z - x|^2 by that of the RAFT paper's |z - a x|^2 / a with a = stop_gradient(<z, x>). If a loss depends on `x` only
-    through unit(x), this function does not change its gradient.
-    """
-    still = x.detach()
-    u = unit(still)
-    moving = x - still  # the value of `moving` is 0, but its gradient is that of x
-    return still + moving - (moving * u).sum(1, keepdim=True) * u
-
-
-def regression_loss(p: Tensor, z: Tensor) -> Tensor:
-    """Return Equation 2: the mean over the batch of |unit(p) - unit(z)|^2 = 2 - 2 cos(p, z), between 0 and 4."""
-    return (2 - 2 * (unit(p) * unit(z)).sum(1)).mean()
+from harness.methods.byol import regression_loss, unit
 
 
 def _itself(z: Tensor) -> Tensor:

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.methods.supervised import pixel_loss
+from harness.evaluation.segmentation import pixel_loss
 
 VOID = 255
 

@@ -16,13 +16,12 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.methods.byol_infonce import bootstrap_loss, regression_loss, tangential
+from harness.methods.byol import unit
+from harness.methods.raft import align_loss
+from harness.methods.simclr import bootstrap_loss
 from harness.specs.pretraining import Objective
 
 EPSILON = 1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
-
-# singular values below this fraction of the largest are ignored, because 1 / s would amplify their rounding errors
-CUTOFF = 1e-5
 
 
 def pair_loss(
@@ -61,17 +60,6 @@ def pair_loss(
     return (loss - 4) / (2 * temperature)
 
 
-def align_loss(p1: Tensor, p2: Tensor, z1: Tensor, z2: Tensor, *, cross_model: float) -> Tensor:
-    """Return E|p1 - p2|^2 + cross_model (E|p1 - z1|^2 + E|p2 - z2|^2) / 2, where all vectors have length 1.
-
-    The formula combines Definitions 4.1 to 4.3 of the RAFT paper. p1 and p2 are the predictions for the two views or,
-    without a predictor, the online projections; z1 and z2 are the target projections. Each prediction is compared with
-    the target projection of the same view. `cross_model` is -1 for RAFT, and +1 for BYOL', a variant of BYOL in the
-    RAFT paper.
-    """
-    return regression_loss(p1, p2) + cross_model / 2 * (regression_loss(p1, z1) + regression_loss(p2, z2))
-
-
 def distance_loss(
     p1: Tensor,
     p2: Tensor,
@@ -108,22 +96,14 @@ def _squared(p: Tensor, z: Tensor) -> Tensor:
     return (p - z).square().sum(1).mean()
 
 
-@torch.no_grad()
-def optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
-    """Return the smallest matrix Q that minimises |Z Q - Z'|, where Z is `z` and Z' is `target`.
+def tangential(x: Tensor) -> Tensor:
+    """Return `x` unchanged, but remove the part of its gradient that would change the length of `x`.
 
-    If Z^T Z is invertible, Q is (Z^T Z)^-1 Z^T Z'. Q is computed in float64 from the singular values of Z, because
-    computing Z^T Z would lose precision.
+    A gradient g becomes g - <g, u> u with u = unit(x). For vectors of length 1, this function replaces the gradient of
+    |z - x|^2 by that of the RAFT paper's |z - a x|^2 / a with a = stop_gradient(<z, x>). If a loss depends on `x` only
+    through unit(x), this function does not change its gradient.
     """
-    # set NaN and infinity to 0, because torch.linalg.pinv rejects them; the prediction Z Q will still contain them
-    finite = z.double().nan_to_num(0, 0, 0)
-    return (torch.linalg.pinv(finite, rtol=CUTOFF) @ target.double()).to(z.dtype)
-
-
-def least_squares_prediction(z: Tensor, target: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
-    """Return Z Q, the best linear prediction of one view's target projections from the other view's online projections.
-
-    The matrix Q is fitted to the projections of all processes, which `gather` concatenates, and is treated as a
-    constant in the gradient.
-    """
-    return z @ optimal_predictor(gather(z.detach()), gather(target.detach()))
+    still = x.detach()
+    u = unit(still)
+    moving = x - still  # the value of `moving` is 0, but its gradient is that of x
+    return still + moving - (moving * u).sum(1, keepdim=True) * u
