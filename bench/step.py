@@ -40,7 +40,7 @@ from harness.core.devices import can_compile_kernels, device_name
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import draw_view_params
 from harness.models import norm
-from harness.models.pass_cost import multiply_adds
+from harness.models.pass_cost import count_multiply_adds
 from harness.specs.base import Precision
 from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
@@ -106,7 +106,7 @@ def ours(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device, *, 
         "gradient exchange": exchange,
         "optimizer": state.optimizer.step,
         "target network": lambda: state.target.update(state.online, TAU),
-        "running statistics": lambda: norm.commit(state.networks),
+        "running statistics": lambda: norm.update_running_stats(state.networks),
     }
 
 
@@ -262,7 +262,7 @@ def roofline(spec: Pretrain, machine: Machine) -> float | None:
     if peak is None:
         return None
     size, network = spec.data.image_size, build_state(spec, torch.device("cpu"), Ranks.join(8, 8)).online
-    operations = 2 * 2 * 4 * multiply_adds(network, (1, 3, size, size))
+    operations = 2 * 2 * 4 * count_multiply_adds(network, (1, 3, size, size))
     a_pixel, an_update = MOVED[spec.model.encoder]
     a_pixel *= 1 if spec.precision == "bfloat16" else FLOAT32
     moved = a_pixel * size**2 + an_update / spec.schedule.update_batch

@@ -43,7 +43,7 @@ from torch.utils._pytree import tree_leaves, tree_map
 from torch.utils.flop_counter import flop_registry
 
 from harness.config.expand import expand
-from harness.models.resnet import parameter_count
+from harness.models.resnet import count_parameters
 from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
@@ -302,7 +302,7 @@ def reckon(spec: Pretrain, *, compiled: bool = True) -> tuple[list[Kernel], int]
     if compiled:
         compile_networks(state, reckoning.backend())
     shape = (ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
-    with mode, mock.patch("harness.training.optimizers.is_accelerator", return_value=True):
+    with mode, mock.patch("harness.core.devices.is_accelerator", return_value=True):
         views = [torch.empty(shape).contiguous(memory_format=torch.channels_last) for _ in range(2)]
         groups = [(views[0], views[1])] * ranks.plan.groups_per_rank
         update(state, plan, 0, groups, ranks)
@@ -324,7 +324,7 @@ CROPPED, IMAGE = 660, 113e3
 
 def scaling(kernels: list[Kernel], messages: int, images: int, gpu: Machine, update: int) -> Iterator[dict[str, Any]]:
     """Estimate the time of an update on 1 to 512 GPUs, given the kernels that process `images` images on one GPU."""
-    gradients = 4 * parameter_count("resnet50")
+    gradients = 4 * count_parameters("resnet50")
     for gpus in (2**power for power in range(10)):
         passes = max(1, update // gpus // AT_ONCE)
         own, nodes = update // gpus // passes, max(1, gpus // NODE)

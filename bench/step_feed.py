@@ -23,7 +23,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
-from harness.training.prefetch import LookAhead
+from harness.training.prefetch import Prefetcher
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.runs.small_pretrainings import VIEW
@@ -67,7 +67,7 @@ def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str,
         tempfile.TemporaryDirectory() as folder,
         Loader(photographs(Path(folder), batch), batch, size, usable_cores(), device) as loader,
     ):
-        batches = LookAhead(
+        batches = Prefetcher(
             (
                 tuple(
                     augment.make_views(*each, *COLOURS, usable_cores())

@@ -15,7 +15,7 @@ from torch.nn import functional as F
 from torch.nn.parallel import DistributedDataParallel
 
 from harness.specs.pretraining import Pretrain
-from harness.training.precision import networks_precision
+from harness.training.precision import autocast_networks
 
 ROOT = Path(__file__).resolve().parents[1]
 TAU, RATE = 0.99, 0.1
@@ -62,7 +62,7 @@ def plain(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device) ->
     optimizer = torch.optim.SGD(online.parameters(), RATE, momentum=0.9, weight_decay=1e-6)
 
     def step() -> None:
-        with networks_precision(spec.precision, device):
+        with autocast_networks(spec.precision, device):
             with torch.no_grad():
                 goals = [target(view) for view in views]
             said = [model(view) for view in views]
@@ -108,7 +108,7 @@ def lightly(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device) 
     def step() -> None:
         for fast, target in zip((net, projector), slow, strict=True):
             update_momentum(fast, target, m=TAU)
-        with networks_precision(spec.precision, device):
+        with autocast_networks(spec.precision, device):
             p0, p1 = (predictor(projector(net(view))) for view in views)
             z0, z1 = (slow[1](slow[0](view)).detach() for view in views)
             loss = 0.5 * (criterion(p0, z1) + criterion(p1, z0))

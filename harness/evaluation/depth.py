@@ -1,38 +1,35 @@
 """Train and test a network for depth estimation, which consists of an encoder and up-projection blocks."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterator
+
+from collections.abc import Callable, Iterator
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
 from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.depth_frames import DepthBatch
-from harness.data.loading.depth_frames import DepthTestTransform
-from harness.data.loading.depth_frames import DepthTrainTransform
+from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, DepthTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.depth_errors import DepthTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores
-from harness.evaluation.selection import take
+from harness.evaluation.selection import Scores, take
 from harness.models import norm
-from harness.models.pixel_networks import DepthNetwork
-from harness.models.pixel_networks import FILTERS
+from harness.models.pixel_networks import UP_PROJECTION_FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.specs.depth import Depth
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_task import FinetuneBase
+from harness.training.finetune_task import FinetuneTask
 from harness.training.step import descend
 from harness.training.supervised import descended
-from torch import Tensor
-from torch import nn
-import numpy as np
-import torch
 
 PAPERS_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
 SCORE_BATCH = 16
 
 
-class DepthTraining(FinetuneBase[DepthNetwork]):
+class DepthTraining(FinetuneTask[DepthNetwork]):
     """Trains a depth network, and tests it once after the last update.
 
     Batch norm uses the statistics of the whole update batch in training, and the running statistics in the test. The
@@ -50,11 +47,11 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
         torch.manual_seed(spec.seed)
         network = DepthNetwork(encoder, filters(encoder))
         network.to(self._device).train()
-        norm.set_group(network, ranks.group)
+        norm.set_process_group(network, ranks.group)
         decoder = nn.ModuleList([network.head, network.prediction])
         super().__init__(spec, self._feed, network, network.encoder, decoder)
         self.compile_for(ranks.plan.microbatch, *spec.crop, spec.precision)
-        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
         self._last: Tensor | None = None  # the loss of the last update
 
     def learning_rate(self, _step: int) -> float:
@@ -65,12 +62,12 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
 
     def update(self, step: int, batch: DepthBatch) -> None:
         def losses() -> Iterator[Tensor]:
-            yield reverse_huber(self.network(self._images(batch)), batch.depths, gather=self.ranks.gather)
+            yield reverse_huber_loss(self.network(self._images(batch)), batch.depths, gather=self.ranks.gather)
 
         self._last = descend(self, self, step, losses(), self.ranks)
         self._first.keep(step, batch.numbers, self._last)
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "diagnostics follow an update"
         self._first.look()
         return descended(self._last, self, self.updates, self.ranks)
@@ -105,13 +102,13 @@ class DepthTraining(FinetuneBase[DepthNetwork]):
 
 def filters(encoder: ResNet) -> tuple[int, ...]:
     """Return the number of filters in each up-projection, which is proportional to the encoder's number of features."""
-    return tuple(number * encoder.features // PAPERS_FEATURES for number in FILTERS)
+    return tuple(number * encoder.features // PAPERS_FEATURES for number in UP_PROJECTION_FILTERS)
 
 
-SHARE = 0.2  # errors above this fraction of the largest error in the batch are squared
+HUBER_THRESHOLD_FRACTION = 0.2  # errors above this fraction of the largest error in the batch are squared
 
 
-def reverse_huber(predicted: Tensor, depth: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
+def reverse_huber_loss(predicted: Tensor, depth: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
     """Return the reverse Huber loss of the depth errors x = predicted - depth, which is 1/P sum_p b(x_p).
 
     b(x) = |x| if |x| <= c, else (x^2 + c^2) / (2 c), with c = 0.2 max |x|, which is treated as a constant in the
@@ -121,7 +118,7 @@ def reverse_huber(predicted: Tensor, depth: Tensor, *, gather: Callable[[Tensor]
     """
     known = torch.isfinite(depth) & (depth > 0)
     x = (predicted - depth.where(known, predicted.detach())).where(known, 0).abs()
-    c = SHARE * gather(x.detach().max()[None]).max()
+    c = HUBER_THRESHOLD_FRACTION * gather(x.detach().max()[None]).max()
     # a positive c avoids 0 / 0 if all errors are 0; the loss and its gradient are then 0
     c = c.clamp_min(torch.finfo(x.dtype).tiny)
     loss = torch.where(x <= c, x, (x.square() + c.square()) / (2 * c)).sum()

@@ -17,14 +17,14 @@ from harness.data.storage.targets import decode_boxes
 from harness.evaluation.metrics.detection_ap import BoxTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import Scores, take
-from harness.models.faster_rcnn import DETECTIONS, FasterRCNN
+from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
 from harness.specs.detection import Detection
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_task import FinetuneBase
-from harness.training.schedules import tenths
+from harness.training.finetune_task import FinetuneTask
+from harness.training.schedules import step_decay
 from harness.training.step import descend
 from harness.training.supervised import descended
 
@@ -50,7 +50,7 @@ class Example(NamedTuple):
     seed: int
 
 
-class DetectionTraining(FinetuneBase[FasterRCNN]):
+class DetectionTraining(FinetuneTask[FasterRCNN]):
     """Trains Faster R-CNN on boxes, and tests it once after the last update.
 
     The loss of an update is the mean of the losses of its images, which pass through the network one at a time. Batch
@@ -73,13 +73,13 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
         network.to(self.device, torch.get_default_dtype()).train()
         super().__init__(spec, self._feed, network, network.encoder, network.proposals, network.regions)
-        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
         self._last: Tensor | None = None  # the four losses of the last update, in the order of LOSSES
 
     def learning_rate(self, step: int) -> float:
         spec = self.spec
         rising = min(1.0, step / spec.warmup_steps) if spec.warmup_steps else 1.0
-        return rising * tenths(step, self.total, spec.learning_rate, spec.drops)
+        return rising * step_decay(step, self.total, spec.learning_rate, spec.drops)
 
     def feed(self, first: int) -> Iterator[list[Example]]:
         return self._feed.batches(first, self.total)
@@ -95,11 +95,11 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
 
         descend(self, self, step, losses(), self.ranks)
         self._last = torch.stack(seen).mean(0)
-        if step < invariants.UPDATES:
+        if step < invariants.CHECKED_UPDATES:
             numbers = {"images": np.array([example.number for example in batch])}
             self._first.keep(step, copy_arrays_to_device(numbers, self.device)["images"], self._last.sum())
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         """Return the total loss and the four losses of which it is the sum."""
         assert self._last is not None, "diagnostics follow an update"
         self._first.look()
@@ -133,7 +133,7 @@ class DetectionTraining(FinetuneBase[FasterRCNN]):
         """Return the metrics on the test split; each process works on a part of the images."""
         plan, network = self.ranks.plan, self.network.eval()
         scenes = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
-        tally = BoxTally(len(scenes), DETECTIONS, self._dataset.classes, self.device)
+        tally = BoxTally(len(scenes), MAX_DETECTIONS, self._dataset.classes, self.device)
         order = np.arange(plan.rank, len(scenes), plan.world)
         try:
             batches = scenes.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))

@@ -22,7 +22,7 @@ from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import tensors_sha256
-from harness.training.distributed import Ranks, from_rank_0, world_and_rank
+from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged
 
 PREPROCESSING = 1  # version of the image preprocessing; increase it whenever a change of the code changes features
@@ -86,13 +86,13 @@ class FeatureStore:
         Every process must call this method, because each computes the features of a part of the images. If a feature is
         not finite, every process raises NotFiniteError.
         """
-        if not from_rank_0(lambda: self._hold(split)):
+        if not broadcast_from_rank0(lambda: self._hold(split)):
             computed = self._computed(split)
             if world_and_rank()[1] == 0:
                 self._write(split, computed)
-            if not from_rank_0(lambda: self._hold(split)):
+            if not broadcast_from_rank0(lambda: self._hold(split)):
                 raise OSError(f"{self._path(split)} cannot be read just after it was written; check the disk")
-        broken = from_rank_0(lambda: int((~torch.isfinite(self.read(split).values)).any(1).sum()))
+        broken = broadcast_from_rank0(lambda: int((~torch.isfinite(self.read(split).values)).any(1).sum()))
         if broken:
             raise NotFiniteError(self._path(split), broken)
 

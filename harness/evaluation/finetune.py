@@ -18,7 +18,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import held_out
-from harness.methods.supervised import flags_loss, supervised_loss
+from harness.methods.supervised import multilabel_bce, smoothed_cross_entropy
 from harness.models import norm
 from harness.models.heads import Classifier
 from harness.models.resnet import ResNet
@@ -26,12 +26,12 @@ from harness.models.tensor_files import load_tensors, save_tensors
 from harness.specs.datasets import DATASETS, RecordType
 from harness.specs.finetune import Finetune
 from harness.training import invariants
-from harness.training.batches import Feed, TrainingBatch
+from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_task import FinetuneBase
+from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
-from harness.training.precision import parameters_type, said_of
-from harness.training.schedules import cosine, peak_learning_rate, total_updates
+from harness.training.precision import forward_in_precision, parameter_dtype
+from harness.training.schedules import cosine_decay, peak_learning_rate, total_updates
 from harness.training.step import descend
 from harness.training.supervised import diagnosed
 
@@ -76,7 +76,7 @@ class HopelessError(Diverged):
         self.args = (f"ended at update {updates}: {score:.1f} on held-out images, where chance is {guessed:.1f}",)
 
 
-class Finetuning(FinetuneBase[Classifier]):
+class Finetuning(FinetuneTask[Classifier]):
     """Trains an encoder and a linear classifier on labels.
 
     Batch norm uses the statistics of the whole update batch in training, and the running statistics for scores.
@@ -87,23 +87,23 @@ class Finetuning(FinetuneBase[Classifier]):
     def __init__(self, spec: Finetune, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         check_classes(dataset, spec.data.train)
         self.spec, self.ranks, self._dataset = spec, ranks, dataset
-        self._feed = Feed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
+        self._feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks)
         self._loss = loss_of(dataset.facts.record)
         self.total = updates(spec, self._feed.images)
         torch.manual_seed(spec.seed)
         network = Classifier(encoder, dataset.classes)
-        network.to(ranks.device, parameters_type(spec.precision)).train()
-        norm.set_group(network, ranks.group)
+        network.to(ranks.device, parameter_dtype(spec.precision)).train()
+        norm.set_process_group(network, ranks.group)
         if spec.statistics_steps is not None:
             norm.set_momentum(network, statistics_share(spec.statistics_steps, self._feed.images, spec.batch))
         super().__init__(spec, self._feed, network, network.encoder, network.classifier)
         self.compile_for(ranks.plan.microbatch, spec.data.image_size, spec.data.image_size, spec.precision)
-        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
         self._last: tuple[Tensor, Tensor] | None = None  # the loss and the training accuracy of the last update
 
     def learning_rate(self, step: int) -> float:
-        return cosine(step, self.total, peak_learning_rate(self.spec.learning_rate, self.spec.batch))
+        return cosine_decay(step, self.total, peak_learning_rate(self.spec.learning_rate, self.spec.batch))
 
     def feed(self, first: int) -> Iterator[TrainingBatch]:
         return self._feed.batches(first, self.total)
@@ -113,7 +113,7 @@ class Finetuning(FinetuneBase[Classifier]):
 
         def losses() -> Iterator[Tensor]:
             for (view,), labels in zip(batch.groups, batch.labels.split(self.ranks.plan.microbatch), strict=True):
-                seen.append(said_of(self.network, view, self.spec.precision))
+                seen.append(forward_in_precision(self.network, view, self.spec.precision))
                 yield self._loss(seen[-1], labels)
 
         loss = descend(self, self, step, losses(), self.ranks)
@@ -129,7 +129,7 @@ class Finetuning(FinetuneBase[Classifier]):
         if score < guessed + points:
             raise HopelessError(self.updates, score, guessed)
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "diagnostics follow an update"
         self._first.look()
         return diagnosed(self._last, self, self.updates, self.ranks)
@@ -165,7 +165,7 @@ def loss_of(record: RecordType) -> Callable[[Tensor, Tensor], Tensor]:
 
     Labels are either one class per image or a flag for each class.
     """
-    return flags_loss if record == "labels" else partial(supervised_loss, smoothing=0.0)
+    return multilabel_bce if record == "labels" else partial(smoothed_cross_entropy, smoothing=0.0)
 
 
 def named_rightly(logits: Tensor, labels: Tensor) -> Tensor:

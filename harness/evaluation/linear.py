@@ -24,15 +24,15 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import Scores, choose_by_top1
-from harness.models.resnet import ResNet, initialise
+from harness.models.resnet import ResNet, initialise_weights
 from harness.specs.base import Precision
 from harness.specs.linear import Linear, LinearData
 from harness.specs.views import View
-from harness.training.batches import Feed
+from harness.training.batches import ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
-from harness.training.precision import said_of
-from harness.training.schedules import cosine, peak_learning_rate, total_updates
+from harness.training.precision import forward_in_precision
+from harness.training.schedules import cosine_decay, peak_learning_rate, total_updates
 
 
 class LinearEvaluation:
@@ -42,12 +42,12 @@ class LinearEvaluation:
 
     def __init__(self, spec: Linear, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.device, self.ranks = spec, ranks.device, ranks
-        self._feed = Feed(spec, (training_view(spec.data),), dataset, ranks)
+        self._feed = ViewFeed(spec, (training_view(spec.data),), dataset, ranks)
         self.total = total_updates(spec.epochs, self._feed.images, spec.batch)
         self.encoder = encoder.to(self.device).eval().requires_grad_(False)
         torch.manual_seed(spec.seed)
         first = nn.Linear(encoder.features, dataset.classes)
-        initialise(first)  # initialised like the classifier in the paper's released code
+        initialise_weights(first)  # initialised like the classifier in the paper's released code
         self.heads = [nn.Linear(encoder.features, dataset.classes).to(self.device) for _ in spec.learning_rates]
         for head in self.heads:  # all heads have the same initial weights, and differ only in their learning rate
             head.load_state_dict(first.state_dict())
@@ -77,7 +77,7 @@ class LinearEvaluation:
         features, labels = batch
         self.optimizer.zero_grad(set_to_none=True)
         losses = classification_losses(self._logits(features, self.heads), labels, self.spec)
-        with self.ranks.averaging([parameter for head in self.heads for parameter in head.parameters()]):
+        with self.ranks.average_gradients([parameter for head in self.heads for parameter in head.parameters()]):
             losses.sum().backward()  # the gradient of each head depends only on its own loss
         for group, base in zip(self.optimizer.param_groups, self.spec.learning_rates, strict=True):
             group["lr"] = self._learning_rate(step, base)
@@ -87,9 +87,9 @@ class LinearEvaluation:
     def _learning_rate(self, step: int, base: float) -> float:
         if self.spec.optimizer == "adam":
             return base
-        return cosine(step, self.total, peak_learning_rate(base, self.spec.batch))
+        return cosine_decay(step, self.total, peak_learning_rate(base, self.spec.batch))
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         """Return the lowest loss of all heads; raise Diverged if no head has a finite loss."""
         assert self._last is not None, "diagnostics follow an update"
         losses = self.ranks.average(self._last[1])
@@ -134,7 +134,7 @@ def training_view(data: LinearData) -> View:
 @torch.no_grad()
 def frozen(encoder: ResNet, view: Tensor, precision: Precision) -> Tensor:
     """Return the encoder's features for a batch of images, without gradients, converted to the images' dtype."""
-    return said_of(encoder, view, precision)
+    return forward_in_precision(encoder, view, precision)
 
 
 def classification_losses(logits: Tensor, labels: Tensor, spec: Linear) -> Tensor:

@@ -25,7 +25,7 @@ from harness.evaluation.seal import Seal, SealError, Selection
 from harness.evaluation.selection import Scores
 from harness.specs.logistic import Logistic, Strengths
 from harness.training import loop
-from harness.training.distributed import from_rank_0
+from harness.training.distributed import broadcast_from_rank0
 
 ROWS = 1 << 12  # number of images that are scored together
 
@@ -72,17 +72,17 @@ class TransferEvaluation:
         best strength has been recorded. At any other time, unfinished work would be lost.
         """
         data = self.spec.data
-        record = from_rank_0(lambda: self._recorded(seal))
+        record = broadcast_from_rank0(lambda: self._recorded(seal))
         for split in (data.train, data.select):
             self._store.keep(split)
-            from_rank_0(lambda: self._end_if_asked(self._resumed_at))
-        from_rank_0(lambda: self._note_absent(data.select))
+            broadcast_from_rank0(lambda: self._end_if_asked(self._resumed_at))
+        broadcast_from_rank0(lambda: self._note_absent(data.select))
         if record is None:
             selection = self._selection()
-            record = from_rank_0(lambda: seal.record(selection))
+            record = broadcast_from_rank0(lambda: seal.record(selection))
         chosen = str(record["chosen"])
-        from_rank_0(lambda: self._end_if_asked(len(self.strengths)))
-        if not from_rank_0(lambda: self._fit_on_all(self.strengths[self._candidates.index(chosen)])):
+        broadcast_from_rank0(lambda: self._end_if_asked(len(self.strengths)))
+        if not broadcast_from_rank0(lambda: self._fit_on_all(self.strengths[self._candidates.index(chosen)])):
             raise UnfitError(self.total)
         found = seal.open(chosen, self._tested)
         return Scores({f"{self.spec.evaluation}.{name}": value for name, value in found.items()}, record)
@@ -107,7 +107,7 @@ class TransferEvaluation:
             return found.get(self._metric)
 
         # let the processes wait for each other after every fit, so that no process waits too long and gives up
-        scores = tuple(from_rank_0(partial(score, done)) for done in range(1, self.total))[::-1]
+        scores = tuple(broadcast_from_rank0(partial(score, done)) for done in range(1, self.total))[::-1]
         if all(one is None for one in scores):
             raise UnfitError(len(scores))
         return Selection(f"{self.spec.evaluation}.{data.select}.{self._metric}", self._candidates, scores)
@@ -146,8 +146,8 @@ class TransferEvaluation:
     def _tested(self) -> dict[str, float]:
         test = self.spec.data.test
         self._store.keep(test)
-        from_rank_0(lambda: self._note_absent(test))
-        return from_rank_0(lambda: self._found(self._last, test))
+        broadcast_from_rank0(lambda: self._note_absent(test))
+        return broadcast_from_rank0(lambda: self._found(self._last, test))
 
     def _found(self, fit: Fit, split: str) -> dict[str, float]:
         """Return the metrics of a fitted classifier on a split."""
@@ -167,7 +167,7 @@ class TransferEvaluation:
         finite = {f"logistic.{name}": value for name, value in numbers.items() if math.isfinite(value)}
         self._observer.report(done, finite)
         seconds = time.monotonic() - self._started
-        self._observer.progress(loop.Progress(done, self.total, seconds, self._resumed_at))
+        self._observer.progress(loop.TrainingProgress(done, self.total, seconds, self._resumed_at))
 
     def _note_absent(self, split: str) -> None:
         """Tell the observer how many classes have no image in a split, if this affects the metric."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.knn import NearestNeighbours
-from harness.models.norm import norms
+from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
@@ -41,7 +41,9 @@ def online_knn(
     dataset = replace(dataset, rehearsal_images=dataset.rehearsal_images or online_images(spec))
 
     def accuracies(encoder: ResNet) -> dict[str, float]:
-        groups = {id(layer.group): layer.group for layer in norms(encoder)}  # process groups cannot be copied
+        groups = {
+            id(layer.group): layer.group for layer in find_batch_norms(encoder)
+        }  # process groups cannot be copied
         copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
         classifier = NearestNeighbours(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
         return classifier.scores("valid", [NEIGHBOURS])[0]

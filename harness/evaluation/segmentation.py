@@ -1,18 +1,21 @@
 """Train and score a network for semantic segmentation, which consists of an encoder and a fully convolutional head."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterator
+
+from collections.abc import Callable, Iterator
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
 from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.segmentation_crops import MaskBatch
-from harness.data.loading.segmentation_crops import SegmentationTestTransform
-from harness.data.loading.segmentation_crops import SegmentationTrainTransform
+from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.mean_iou import MaskTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores
-from harness.evaluation.selection import held_out
+from harness.evaluation.selection import Scores, held_out
 from harness.models import norm
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
@@ -20,20 +23,15 @@ from harness.specs.segmentation import Segmentation
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_task import FinetuneBase
-from harness.training.schedules import tenths
+from harness.training.finetune_task import FinetuneTask
+from harness.training.schedules import step_decay
 from harness.training.step import descend
 from harness.training.supervised import descended
-from torch import Tensor
-from torch import nn
-from torch.nn import functional as F
-import numpy as np
-import torch
 
 SCORE_BATCH = 16
 
 
-class SegmentationTraining(FinetuneBase[FCN]):
+class SegmentationTraining(FinetuneTask[FCN]):
     """Trains a segmentation network on masks.
 
     Batch norm uses the statistics of the whole update batch in training, and the running statistics for scores.
@@ -49,16 +47,16 @@ class SegmentationTraining(FinetuneBase[FCN]):
         torch.manual_seed(spec.seed)
         network = FCN(encoder, dataset.classes)
         network.to(self._device).train()
-        norm.set_group(network, ranks.group)
+        norm.set_process_group(network, ranks.group)
         head = nn.ModuleList([network.head, network.classifier])
         super().__init__(spec, self._feed, network, network.encoder, head)
         self.compile_for(ranks.plan.microbatch, spec.crop, spec.crop, spec.precision)
-        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks)
+        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
         # of the last update: the loss, the number of pixels that have a class, and how many were classified correctly
         self._last: tuple[Tensor, Tensor, Tensor] | None = None
 
     def learning_rate(self, step: int) -> float:
-        return tenths(step, self.total, self.spec.learning_rate, self.spec.drops)
+        return step_decay(step, self.total, self.spec.learning_rate, self.spec.drops)
 
     def feed(self, first: int) -> Iterator[MaskBatch]:
         return self._feed.batches(first, self.total)
@@ -69,7 +67,7 @@ class SegmentationTraining(FinetuneBase[FCN]):
         def losses() -> Iterator[Tensor]:
             logits = self.network(self._images(batch))
             seen.append(logits.detach())
-            yield pixel_loss(logits, batch.masks, void=VOID, gather=self.ranks.gather)
+            yield pixel_cross_entropy(logits, batch.masks, void=VOID, gather=self.ranks.gather)
 
         loss = descend(self, self, step, losses(), self.ranks)
         # VOID pixels are not counted, because no predicted class has this value
@@ -77,7 +75,7 @@ class SegmentationTraining(FinetuneBase[FCN]):
         self._last = loss, (batch.masks != VOID).sum().double(), named
         self._first.keep(step, batch.numbers, loss)
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "diagnostics follow an update"
         self._first.look()
         loss, pixels, named = self._last
@@ -119,7 +117,7 @@ class SegmentationTraining(FinetuneBase[FCN]):
         return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.classifier.weight.dtype)
 
 
-def pixel_loss(logits: Tensor, mask: Tensor, *, void: int, gather: Callable[[Tensor], Tensor]) -> Tensor:
+def pixel_cross_entropy(logits: Tensor, mask: Tensor, *, void: int, gather: Callable[[Tensor], Tensor]) -> Tensor:
     """Return -1/P sum_p ln softmax(logits_p)[mask_p] over the P pixels that are not `void`.
 
     The sum contains only the pixels of this process. P is the mean number of pixels per process that are not `void`, so

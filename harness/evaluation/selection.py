@@ -83,7 +83,7 @@ def choose(
 
     """
     selection = select(spec, candidates)
-    record = ranks.first_alone(lambda: seal.record(selection))
+    record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
     found = seal.open(chosen, ready(candidates[selection.candidates.index(chosen)].key))
     return Scores({f"{spec.evaluation}.{name}": value for name, value in found.items()}, record)
@@ -110,7 +110,7 @@ def choose_by_top1(
     """
     scores = tuple(found["top1"] for found in score(data.select, list(tried.values())))
     selection = Selection(f"{evaluation}.{data.select}.top1", tuple(tried), scores)
-    record = ranks.first_alone(lambda: seal.record(selection))
+    record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
     (found,) = seal.open(chosen, lambda: score(data.test, [tried[chosen]]))
     return Scores({f"{evaluation}.{name}": found[name] for name in ("top1", "top5")}, record)
@@ -119,6 +119,6 @@ def choose_by_top1(
 def take(evaluation: str, metric: str, test: Callable[[], dict[str, float]], seal: Seal, ranks: Ranks) -> Scores:
     """Test the network of an evaluation that has only one candidate, after recording this candidate as the choice."""
     selection = Selection(f"{evaluation}.{metric}", ("as printed",), (None,))
-    record = ranks.first_alone(lambda: seal.record(selection))
+    record = ranks.rank0_first(lambda: seal.record(selection))
     found = seal.open("as printed", test)
     return Scores({f"{evaluation}.{name}": value for name, value in found.items()}, record)

@@ -31,7 +31,7 @@ from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
-from harness.training.distributed import Ranks, from_all_ranks, from_rank_0, world_and_rank
+from harness.training.distributed import Ranks, broadcast_from_rank0, gather_objects, world_and_rank
 from harness.training.loop import Diverged
 
 
@@ -79,7 +79,7 @@ class ActiveRun:
     def train(self, task: loop.Task) -> dict[str, float]:
         """Execute all remaining updates of a task, and return values for the field `cost` of the run's record."""
         try:
-            loop.run(self.training(task))
+            loop.train_to_end(self.training(task))
         finally:
             task.close()
         return self.spent(task.total)
@@ -158,14 +158,14 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
         own.append(found)
         return found.record, found.folder
 
-    taken = from_rank_0(take)
+    taken = broadcast_from_rank0(take)
     if taken is None:
         return None
     record, folder = taken
     if folder is None:
         return record
     attempt = own[0] if own else None
-    nodes = from_all_ranks(context.node) if context.node else []
+    nodes = gather_objects(context.node) if context.node else []
     stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
     told = (folder, attempt.raise_if_taken_over if attempt else unguarded, stop_requested, stop_files)
     rung = context.rung_update

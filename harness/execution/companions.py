@@ -15,7 +15,7 @@ from harness.specs.base import Run
 from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.spec_file import read_spec
 from harness.training.checkpoint import Checkpoints
-from harness.training.distributed import from_rank_0
+from harness.training.distributed import broadcast_from_rank0
 
 
 def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
@@ -25,7 +25,9 @@ def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> Act
     on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
     features of earlier updates are not computed again.
     """
-    started = start_run(key, leader.context, stop_requested) if from_rank_0(lambda: _joins(leader, key)) else None
+    started = (
+        start_run(key, leader.context, stop_requested) if broadcast_from_rank0(lambda: _joins(leader, key)) else None
+    )
     return started if isinstance(started, ActiveRun) else None
 
 

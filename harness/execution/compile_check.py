@@ -20,23 +20,23 @@ from torch import Tensor
 
 from harness.core.atomic_write import write_json
 from harness.core.devices import device_name
-from harness.models.norm import norms
+from harness.models.norm import find_batch_norms
 from harness.specs.base import Precision
 from harness.specs.run_key import plain
 from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.training.compilation import (
-    TOLERANCES,
+    ROUNDING_TOLERANCES,
     Backend,
-    all_ranks_compile,
+    all_ranks_can_compile,
     compile_networks,
     damp_residuals,
 )
-from harness.training.distributed import from_all_ranks, from_rank_0, world_and_rank
+from harness.training.distributed import broadcast_from_rank0, gather_objects, world_and_rank
 from harness.training.pretraining import Pretraining
 from harness.training.state import State, SupervisedState, copied
 from harness.training.supervised import Supervised
 
-UPDATES = 4
+TRIAL_UPDATES = 4
 # The difference between the results of a compiled and a plain update is divided by the change that the update makes.
 # If an update changes almost nothing, the difference is divided by LEAST_ROUNDINGS times the rounding error instead.
 LEAST_ROUNDINGS = 100
@@ -44,11 +44,11 @@ LEAST_ROUNDINGS = 100
 SUMS, SUMS_SHARE = ("loss", "length of the gradient", "running statistics"), 0.2
 
 # a function of a training's state and the number of the update; it executes the update and returns the loss
-Update = Callable[[State | SupervisedState, int], Tensor]
+UpdateFunction = Callable[[State | SupervisedState, int], Tensor]
 
 
 @dataclass(frozen=True, kw_only=True)
-class UpdateCheck:
+class CompileCheck:
     """The result of comparing compiled updates with updates that are not compiled.
 
     Each difference in this class is the largest relative difference in any of the compared updates. Differences in the
@@ -66,7 +66,7 @@ class UpdateCheck:
 
     def agrees(self, precision: Precision) -> bool:
         """Return whether compiled and plain updates give similar enough results; a difference of NaN is too large."""
-        limit = TOLERANCES[precision]
+        limit = ROUNDING_TOLERANCES[precision]
         return all(off <= limit * (SUMS_SHARE if name in SUMS else 1) for name, off in self.differences.items())
 
     @property
@@ -81,7 +81,7 @@ class UpdateCheck:
         }
 
 
-def compile_where_proven(
+def compile_if_verified(
     task: Pretraining | Supervised,
     key: str,
     runs: RunsFolder,
@@ -95,14 +95,14 @@ def compile_where_proven(
     reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the networks
     are compiled.
     """
-    if not all_ranks_compile(device, note):
+    if not all_ranks_can_compile(device, note):
         return False
     facts = _facts(task, device)
     digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
     path = runs.path.parent / UPDATE_CHECKS_FOLDER / f"{digest}.json"
-    found = from_rank_0(lambda: _known(path))
+    found = broadcast_from_rank0(lambda: _read_earlier_check(path))
     if found is None:
-        found = _trial(task, note, backend)
+        found = _compare_on_all_ranks(task, note, backend)
         if found is None:
             return False
         if world_and_rank()[1] == 0:
@@ -118,19 +118,21 @@ def compile_where_proven(
     return False
 
 
-def _trial(task: Pretraining | Supervised, note: Callable[[str], None], backend: Backend) -> UpdateCheck | None:
+def _compare_on_all_ranks(
+    task: Pretraining | Supervised, note: Callable[[str], None], backend: Backend
+) -> CompileCheck | None:
     """Compare updates on all ranks; return the worst of their results, or None if the trial has failed on any rank."""
-    own: UpdateCheck | str
+    own: CompileCheck | str
     try:
-        own = compare(task.state, task.trial_update, backend)
+        own = compare_compiled_updates(task.state, task.trial_update, backend)
     except Exception as error:  # the compiler may fail in many ways, and memory may be too small
         own = f"{type(error).__name__}: {error}".partition("\n")[0]
-    found = from_all_ranks(own)
+    found = gather_objects(own)
     if reasons := [one for one in found if isinstance(one, str)]:
         note(f"updates are not compiled, because a trial failed ({reasons[0]})")
         return None
-    return UpdateCheck(
-        **{part.name: _worst([getattr(one, part.name) for one in found]) for part in fields(UpdateCheck)}
+    return CompileCheck(
+        **{part.name: _worst([getattr(one, part.name) for one in found]) for part in fields(CompileCheck)}
     )
 
 
@@ -152,27 +154,29 @@ def _facts(task: Pretraining | Supervised, device: torch.device) -> dict[str, ob
     }
 
 
-def _known(path: Path) -> UpdateCheck | None:
+def _read_earlier_check(path: Path) -> CompileCheck | None:
     """Return the result of an earlier trial; None if there was no trial, or if its file cannot be read."""
     try:
-        return UpdateCheck(**json.loads(path.read_text(encoding="utf-8"))["found"])
+        return CompileCheck(**json.loads(path.read_text(encoding="utf-8"))["found"])
     except (OSError, ValueError, KeyError, TypeError):
         return None
 
 
-def compare(state: State | SupervisedState, make: Update, backend: Backend = "inductor") -> UpdateCheck:
+def compare_compiled_updates(
+    state: State | SupervisedState, make: UpdateFunction, backend: Backend = "inductor"
+) -> CompileCheck:
     """Compare compiled updates with updates that are not compiled.
 
     All updates work on copies of `state`, which does not change.
     """
     plain = copied(state)
     rows = []
-    for number in range(UPDATES):
+    for number in range(TRIAL_UPDATES):
         damp_residuals(plain.networks)
         fast = copied(plain)
         compile_networks(fast, backend)
         statistics, target = _statistics(plain), _target(plain)
-        (fast_loss, fast_s), (plain_loss, plain_s) = _timed(make, fast, number), _timed(make, plain, number)
+        (fast_loss, fast_s), (plain_loss, plain_s) = _time_update(make, fast, number), _time_update(make, plain, number)
         differences = (
             abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss is a difference that can be 0
             _distance(_gradient(fast), _gradient(plain)),
@@ -182,7 +186,7 @@ def compare(state: State | SupervisedState, make: Update, backend: Backend = "in
         )
         rows.append((*differences, plain_s, fast_s))
     losses, gradients, lengths, moved_statistics, moved_targets, plain_times, fast_times = zip(*rows, strict=True)
-    return UpdateCheck(
+    return CompileCheck(
         loss_difference=_worst(losses),
         gradient_difference=_worst(gradients),
         length_difference=_worst(lengths),
@@ -193,7 +197,7 @@ def compare(state: State | SupervisedState, make: Update, backend: Backend = "in
     )
 
 
-def _timed(make: Update, state: State | SupervisedState, number: int) -> tuple[float, float]:
+def _time_update(make: UpdateFunction, state: State | SupervisedState, number: int) -> tuple[float, float]:
     began = time.monotonic()
     loss = float(make(state, number))  # converting the loss to a number waits until the device has finished
     return loss, time.monotonic() - began
@@ -205,17 +209,17 @@ def _gradient(state: State | SupervisedState) -> Tensor:
 
 def _statistics(state: State | SupervisedState) -> Tensor:
     """Return a copy of the running statistics of all networks."""
-    layers = [layer for network in state.networks for layer in norms(network)]
-    return _joined([tensor for layer in layers for tensor in (layer.running_mean, layer.running_var)])
+    layers = [layer for network in state.networks for layer in find_batch_norms(network)]
+    return _concatenate([tensor for layer in layers for tensor in (layer.running_mean, layer.running_var)])
 
 
 def _target(state: State | SupervisedState) -> Tensor:
     """Return a copy of the target network's weights, or a single 0 if there is no target network."""
     network = state.target.network if isinstance(state, State) else None
-    return _joined([] if network is None else list(network.parameters()))
+    return _concatenate([] if network is None else list(network.parameters()))
 
 
-def _joined(tensors: list[Tensor]) -> Tensor:
+def _concatenate(tensors: list[Tensor]) -> Tensor:
     return torch.cat([tensor.detach().flatten() for tensor in tensors]) if tensors else torch.zeros(1)
 
 

@@ -40,8 +40,8 @@ from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.training import loop
-from harness.training.batches import noise
-from harness.training.compilation import all_ranks_compile, compile_encoder
+from harness.training.batches import noise_images
+from harness.training.compilation import all_ranks_can_compile, compile_encoder
 from harness.training.loop import Diverged
 
 
@@ -60,8 +60,8 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     first, shared = group[0], group[0].spec.features
     assert shared is not None, "only evaluations that share features are trained together"
     ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
-    if all_ranks_compile(ranks.device, first.observer.note):
-        view = noise((ranks.plan.microbatch, 3, *2 * [shared.image_size]), 0, ranks.device, torch.float32)
+    if all_ranks_can_compile(ranks.device, first.observer.note):
+        view = noise_images((ranks.plan.microbatch, 3, *2 * [shared.image_size]), 0, ranks.device, torch.float32)
         encoder = compile_encoder(encoder.to(ranks.device).eval(), view, shared.precision)
     unfinished: dict[loop.Training, tuple[ActiveRun, LinearEvaluation]] = {}
     with ExitStack() as cleanup:
@@ -71,7 +71,7 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
             task = LinearEvaluation(run.spec, encoder, first.dataset, ranks)
             cleanup.callback(task.close)
             unfinished[run.training(task)] = run, task
-        for training, divergence in loop.together(list(unfinished)):
+        for training, divergence in loop.train_on_shared_batches(list(unfinished)):
             run, _ = unfinished.pop(training)
             yield run, run.diverged(divergence)
             _share_time([other for other, _ in unfinished.values()])

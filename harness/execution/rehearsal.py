@@ -12,7 +12,7 @@ from statistics import fmean
 
 from harness.execution.context import KILLED
 from harness.execution.run_observer import RunObserver
-from harness.training.loop import Progress
+from harness.training.loop import TrainingProgress
 
 
 class CheckpointLostError(RuntimeError):
@@ -55,7 +55,7 @@ class RehearsalObserver(RunObserver):
         super().report(step, metrics)
         self._stalls_s += [value / 1000 for name, value in metrics.items() if name.endswith(".stalled_ms")]
 
-    def progress(self, progress: Progress) -> None:
+    def progress(self, progress: TrainingProgress) -> None:
         """Record how long the last update took.
 
         The first update after each start of the run is not measured, because it includes compilation.

@@ -21,14 +21,14 @@ from harness.evaluation.online_knn import online_knn
 from harness.evaluation.scorer import Scorer, own_accuracy
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.companions import join
-from harness.execution.compile_check import compile_where_proven
+from harness.execution.compile_check import compile_if_verified
 from harness.execution.context import RunContext
 from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import discard_copy
 from harness.execution.progress_file import read_progress
 from harness.execution.run_observer import never_requested
 from harness.methods.own_method import OwnMethod
-from harness.models.resnet import recompute
+from harness.models.resnet import enable_recomputation
 from harness.specs.datasets import find_own
 from harness.specs.pretraining import Pretrain
 from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
@@ -36,7 +36,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.training import loop
 from harness.training.loop import Diverged, Stopped
-from harness.training.precision import precision_of, prepare_device
+from harness.training.precision import prepare_device, run_precision
 from harness.training.pretraining import Pretraining, pretraining_task
 from harness.training.supervised import Supervised
 
@@ -125,7 +125,7 @@ def _without_space(runs: RunsFolder) -> DiskFullError:
 def _ends(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
     """Yield each run with its final record as soon as the run has ended."""
     first = begun[0]
-    prepare_device(precision_of(first.spec), torch.device(context.device))
+    prepare_device(run_precision(first.spec), torch.device(context.device))
     if len(begun) > 1:
         yield from run_linear_group(begun)
         return
@@ -143,9 +143,9 @@ def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
     if isinstance(task, Pretraining) and spec.objective.method is not None:
         task.state.method = OwnMethod(spec.objective, run.runs.run_folder(run.record.key) / COPY)
     if run.context.recomputes:
-        recompute(task.state.networks)
-    task.prove_feed(run.observer.note)
-    compiled = compile_where_proven(task, run.record.key, run.runs, run.ranks.device, run.observer.note)
+        enable_recomputation(task.state.networks)
+    task.verify_prefetching(run.observer.note)
+    compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.observer.note)
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / "encoder.safetensors")

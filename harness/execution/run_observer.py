@@ -13,7 +13,7 @@ from harness.config.search_space import RUNG_METRICS
 from harness.core.atomic_write import write_atomically
 from harness.execution.progress_file import read_progress
 from harness.tracking.metric_log import MetricLog
-from harness.training.loop import Progress
+from harness.training.loop import TrainingProgress
 
 EVERY_SECONDS = 1.0
 
@@ -72,7 +72,7 @@ class RunObserver:
         if self._rung_update is not None and step >= self._rung_update and metrics.keys() & RUNG_METRICS.values():
             self._stopping, self._written = True, 0.0  # the progress of this last update is written too
 
-    def progress(self, progress: Progress) -> None:
+    def progress(self, progress: TrainingProgress) -> None:
         now = time.monotonic()
         if self._first is None:
             self._first = now

@@ -27,7 +27,7 @@ from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.loop import DeviceFullError, Stopped
-from harness.training.precision import precision_of, prepare_device
+from harness.training.precision import prepare_device, run_precision
 
 SPEC_BYTES = 1_000_000  # the largest allowed size of a spec file in bytes; real specs are much smaller
 
@@ -96,7 +96,7 @@ def _check(path: Path, spec: Spec, device: str, runs: RunsFolder) -> None:
         torch.empty(0, device=device)
     except (RuntimeError, AssertionError) as error:
         raise ConfigError(f"--device {device}: {first_line(error)}") from None
-    prepare_device(precision_of(spec), torch.device(device))
+    prepare_device(run_precision(spec), torch.device(device))
 
 
 def _check_encoder(path: Path, subject: str, runs: RunsFolder) -> None:

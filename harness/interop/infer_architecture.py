@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from harness.core.errors import ConfigError
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.norm import BatchNorm
-from harness.models.resnet import ENCODERS, Basic, Bottleneck, ResNet, convolution
+from harness.models.resnet import ENCODERS, BasicBlock, Bottleneck, ResNet, build_convolution
 
 _SHAPE_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})")
 # the names of tensors that are ignored: torchvision's classifier, and the batch counters of its batch norms
@@ -97,10 +97,10 @@ def build_imported_encoder(encoder: str, width: int, conventions: EncoderConvent
 def _build_from_text(text: re.Match[str]) -> ResNet:
     """Build a ResNet with four stages from the text that describes its architecture."""
     block, stem, stages = text.groups()
-    kind = Basic if block == "basic" else Bottleneck
+    kind = BasicBlock if block == "basic" else Bottleneck
     with torch.device("meta"):
         net = ResNet("resnet18")
-    net.conv1, net.bn1 = convolution(3, int(stem), 7, 2, norm="batch"), BatchNorm(int(stem))
+    net.conv1, net.bn1 = build_convolution(3, int(stem), 7, 2, norm="batch"), BatchNorm(int(stem))
     inputs = int(stem)
     for name, stage in zip(net.stages, stages.removeprefix("-").split("-"), strict=True):
         depth, channels = map(int, stage.split("x"))

@@ -16,12 +16,14 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.methods.byol import unit
+from harness.methods.byol import l2_normalize
 from harness.methods.raft import align_loss
-from harness.methods.simclr import bootstrap_loss
+from harness.methods.simclr import infonce_loss
 from harness.specs.pretraining import Objective
 
-EPSILON = 1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
+VARIANCE_EPSILON = (
+    1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
+)
 
 
 def pair_loss(
@@ -47,14 +49,14 @@ def pair_loss(
     """
     p1, p2 = predictions
     if objective.tangential:
-        p1, p2 = tangential(p1), tangential(p2)
+        p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
     if objective.name == "align":
         assert objective.cross_model is not None, "align has a weight of the cross-model loss"
         return align_loss(p1, p2, *targets, cross_model=objective.cross_model)
     if objective.normalization != "l2":
         return distance_loss(p1, p2, *targets, normalization=objective.normalization, gather=gather)
     beta, temperature = objective.beta, objective.temperature
-    loss = bootstrap_loss(p1, p2, *targets, beta=beta, temperature=temperature, gather=gather, offset=offset)
+    loss = infonce_loss(p1, p2, *targets, beta=beta, temperature=temperature, gather=gather, offset=offset)
     if objective.scaled or temperature is None:
         return loss
     return (loss - 4) / (2 * temperature)
@@ -85,18 +87,18 @@ def distance_loss(
             return x
         width = x.shape[1]
         if normalization == "layer":
-            return F.layer_norm(x, (width,), eps=EPSILON) / width**0.5
+            return F.layer_norm(x, (width,), eps=VARIANCE_EPSILON) / width**0.5
         variance, mean = torch.var_mean(gather(x), 0, correction=0)
-        return (x - mean) * torch.rsqrt(width * (variance + EPSILON))
+        return (x - mean) * torch.rsqrt(width * (variance + VARIANCE_EPSILON))
 
-    return _squared(n(p1), n(z2)) + _squared(n(p2), n(z1))
+    return _mean_squared_distance(n(p1), n(z2)) + _mean_squared_distance(n(p2), n(z1))
 
 
-def _squared(p: Tensor, z: Tensor) -> Tensor:
+def _mean_squared_distance(p: Tensor, z: Tensor) -> Tensor:
     return (p - z).square().sum(1).mean()
 
 
-def tangential(x: Tensor) -> Tensor:
+def keep_tangential_gradient(x: Tensor) -> Tensor:
     """Return `x` unchanged, but remove the part of its gradient that would change the length of `x`.
 
     A gradient g becomes g - <g, u> u with u = unit(x). For vectors of length 1, this function replaces the gradient of
@@ -104,6 +106,6 @@ def tangential(x: Tensor) -> Tensor:
     through unit(x), this function does not change its gradient.
     """
     still = x.detach()
-    u = unit(still)
+    u = l2_normalize(still)
     moving = x - still  # the value of `moving` is 0, but its gradient is that of x
     return still + moving - (moving * u).sum(1, keepdim=True) * u

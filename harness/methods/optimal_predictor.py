@@ -8,11 +8,11 @@ import torch
 from torch import Tensor
 
 # singular values below this fraction of the largest are ignored, because 1 / s would amplify their rounding errors
-CUTOFF = 1e-5
+SINGULAR_VALUE_CUTOFF = 1e-5
 
 
 @torch.no_grad()
-def optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
+def fit_optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
     """Return the smallest matrix Q that minimises |Z Q - Z'|, where Z is `z` and Z' is `target`.
 
     If Z^T Z is invertible, Q is (Z^T Z)^-1 Z^T Z'. Q is computed in float64 from the singular values of Z, because
@@ -20,7 +20,7 @@ def optimal_predictor(z: Tensor, target: Tensor) -> Tensor:
     """
     # set NaN and infinity to 0, because torch.linalg.pinv rejects them; the prediction Z Q will still contain them
     finite = z.double().nan_to_num(0, 0, 0)
-    return (torch.linalg.pinv(finite, rtol=CUTOFF) @ target.double()).to(z.dtype)
+    return (torch.linalg.pinv(finite, rtol=SINGULAR_VALUE_CUTOFF) @ target.double()).to(z.dtype)
 
 
 def least_squares_prediction(z: Tensor, target: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
@@ -29,4 +29,4 @@ def least_squares_prediction(z: Tensor, target: Tensor, *, gather: Callable[[Ten
     The matrix Q is fitted to the projections of all processes, which `gather` concatenates, and is treated as a
     constant in the gradient.
     """
-    return z @ optimal_predictor(gather(z.detach()), gather(target.detach()))
+    return z @ fit_optimal_predictor(gather(z.detach()), gather(target.detach()))

@@ -11,14 +11,14 @@ from collections.abc import Callable
 import torch
 from torch import Tensor
 
-from harness.methods.byol import regression_loss, unit
+from harness.methods.byol import l2_normalize, regression_loss
 
 
 def _itself(z: Tensor) -> Tensor:
     return z
 
 
-def bootstrap_loss(
+def infonce_loss(
     p1: Tensor,
     p2: Tensor,
     z1: Tensor,
@@ -62,13 +62,15 @@ def bootstrap_loss(
     if temperature is None:
         raise ValueError("beta is not 0, so there are negatives: they need a temperature")
     keys1, keys2 = gather(z1), gather(z2)
-    spread = _log_sum(p1, keys1, keys2, temperature, offset) + _log_sum(p2, keys2, keys1, temperature, offset)
+    spread = _log_sum_exp_of_negatives(p1, keys1, keys2, temperature, offset) + _log_sum_exp_of_negatives(
+        p2, keys2, keys1, temperature, offset
+    )
     return loss + beta * 2 * temperature * spread
 
 
-def _log_sum(p: Tensor, same: Tensor, other: Tensor, temperature: float, offset: int) -> Tensor:
+def _log_sum_exp_of_negatives(p: Tensor, same: Tensor, other: Tensor, temperature: float, offset: int) -> Tensor:
     """Return the mean over i of ln(sum_{j != i} exp(S(v_i, v_j) / a) + sum_j exp(S(v_i, v'_j) / a))."""
-    query = unit(p) / temperature
-    within = query @ unit(same).T
+    query = l2_normalize(p) / temperature
+    within = query @ l2_normalize(same).T
     within.diagonal(offset).fill_(-torch.inf)  # an image must not be compared with itself, hence j != i
-    return torch.cat([within, query @ unit(other).T], dim=1).logsumexp(1).mean()
+    return torch.cat([within, query @ l2_normalize(other).T], dim=1).logsumexp(1).mean()

@@ -8,7 +8,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 
-def supervised_loss(logits: Tensor, labels: Tensor, smoothing: float) -> Tensor:
+def smoothed_cross_entropy(logits: Tensor, labels: Tensor, smoothing: float) -> Tensor:
     """Return the cross-entropy -1/B sum_i sum_c q_ic ln p_ic with p = softmax(logits) and smoothed labels q.
 
     q spreads the weight `smoothing` evenly over all classes, and gives the rest to the label. The sum over i contains
@@ -17,7 +17,7 @@ def supervised_loss(logits: Tensor, labels: Tensor, smoothing: float) -> Tensor:
     return F.cross_entropy(logits, labels, label_smoothing=smoothing)
 
 
-def flags_loss(logits: Tensor, flags: Tensor) -> Tensor:
+def multilabel_bce(logits: Tensor, flags: Tensor) -> Tensor:
     """Return the binary cross-entropy 1/B sum_i sum_c ln(1 + exp(-y_ic x_ic)) of the logits x.
 
     The flag y_ic is 1 if image i contains class c, and -1 if not. A flag of 0 is ignored; it means that all objects of
@@ -29,8 +29,8 @@ def flags_loss(logits: Tensor, flags: Tensor) -> Tensor:
     return F.binary_cross_entropy_with_logits(logits, present, counted, reduction="sum") / len(logits)
 
 
-def least_loss(classes: int, smoothing: float) -> float:
-    """Return the entropy of a smoothed label, which is the lowest value that `supervised_loss` can have."""
+def smoothed_label_entropy(classes: int, smoothing: float) -> float:
+    """Return the entropy of a smoothed label, which is the lowest value that `smoothed_cross_entropy` can have."""
     other = smoothing / classes
     label = 1 - smoothing + other
     return -sum(n * q * math.log(q) for n, q in ((1, label), (classes - 1, other)) if q > 0)

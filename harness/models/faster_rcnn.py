@@ -16,19 +16,19 @@ from torchvision.models.detection.rpn import RegionProposalNetwork, RPNHead
 from torchvision.models.detection.transform import resize_boxes
 from torchvision.ops import roi_align
 
-from harness.models.norm import norms
+from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 
 # side lengths in pixels of the square boxes ("anchors") from which the search for objects starts
-ANCHORS = (32, 64, 128, 256, 512)
+ANCHOR_SIDES = (32, 64, 128, 256, 512)
 # the ratios between the height and the width of an anchor
-RATIOS = (0.5, 1.0, 2.0)
+ANCHOR_RATIOS = (0.5, 1.0, 2.0)
 # number of rows and columns of features that describe a region; the encoder's last stage halves both numbers
-POOLED = 14
+ROI_POOL_SIDE = 14
 # number of regions per image on which the classification of regions is trained
-SAMPLED = 512
+REGIONS_PER_IMAGE = 512
 # largest number of detections in an image
-DETECTIONS = 100
+MAX_DETECTIONS = 100
 
 
 class Detections(NamedTuple):
@@ -70,8 +70,8 @@ class FasterRCNN(nn.Module):
         classes: int,
         *,
         frozen: bool = False,
-        anchors: Sequence[int] = ANCHORS,
-        sampled: int = SAMPLED,
+        anchors: Sequence[int] = ANCHOR_SIDES,
+        sampled: int = REGIONS_PER_IMAGE,
     ) -> None:
         super().__init__()
         self.encoder = encoder
@@ -80,10 +80,10 @@ class FasterRCNN(nn.Module):
         if frozen:
             encoder.requires_grad_(False)
             encoder.get_submodule(self._last).requires_grad_(True)
-        grid = AnchorGenerator((tuple(anchors),), (RATIOS,))
+        grid = AnchorGenerator((tuple(anchors),), (ANCHOR_RATIOS,))
         self.proposals = RegionProposalNetwork(
             grid,
-            RPNHead(channels, len(anchors) * len(RATIOS)),
+            RPNHead(channels, len(anchors) * len(ANCHOR_RATIOS)),
             fg_iou_thresh=0.7,
             bg_iou_thresh=0.3,
             batch_size_per_image=256,
@@ -104,13 +104,13 @@ class FasterRCNN(nn.Module):
             bbox_reg_weights=None,  # None selects torchvision's default weights for box corrections: 10, 10, 5 and 5
             score_thresh=0.05,
             nms_thresh=0.5,
-            detections_per_img=DETECTIONS,
+            detections_per_img=MAX_DETECTIONS,
         )
 
     def train(self, mode: bool = True) -> FasterRCNN:
         """Set the mode of all modules except the encoder's batch norms, which stay in evaluation mode."""
         super().train(mode)
-        for norm in norms(self.encoder):
+        for norm in find_batch_norms(self.encoder):
             norm.eval()
         return self
 
@@ -168,7 +168,7 @@ class FasterRCNN(nn.Module):
 
         torchvision's own module for pooling regions is not used, because it computes a wrong stride for small images.
         """
-        return roi_align(maps["0"], proposals, POOLED, spatial_scale=2 / self.encoder.stride)
+        return roi_align(maps["0"], proposals, ROI_POOL_SIDE, spatial_scale=2 / self.encoder.stride)
 
     def _box_head(self, regions: Tensor) -> Tensor:
         """Return the average output of the encoder's last stage for each region: (regions, features)."""

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Literal
 import torch
 from torch import Tensor, nn
 
-from harness.models.norm import Norm, normalisation, norms
-from harness.models.resnet import ResNet, initialise, rescale
+from harness.models.norm import Norm, build_norm, find_batch_norms
+from harness.models.resnet import ResNet, initialise_weights, scale_weights
 
 
 class MLP(nn.Module):
@@ -34,11 +34,11 @@ class MLP(nn.Module):
         *hidden, outputs = widths
         layers: list[nn.Module] = []
         for width in hidden:
-            layers += [_linear(inputs, width, bias=True), normalisation(width, norm), nn.ReLU(inplace=True)]
+            layers += [_linear(inputs, width, bias=True), build_norm(width, norm), nn.ReLU(inplace=True)]
             inputs = width
         layers.append(_linear(inputs, outputs, bias=False))
         if output_norm:
-            layers.append(normalisation(outputs, norm, offset=False))
+            layers.append(build_norm(outputs, norm, offset=False))
         self.layers = nn.Sequential(*layers)
 
     def forward(self, x: Tensor) -> Tensor:
@@ -49,7 +49,7 @@ class MLP(nn.Module):
 
 def _linear(inputs: int, outputs: int, *, bias: bool) -> nn.Linear:
     layer = nn.Linear(inputs, outputs, bias=bias)
-    initialise(layer)
+    initialise_weights(layer)
     return layer
 
 
@@ -57,14 +57,14 @@ if TYPE_CHECKING:
     from harness.specs.pretraining import Model
 
 
-class Network(nn.Module):
+class EncoderWithProjector(nn.Module):
     """The encoder f and the projector g. The representation is y = f(x), and the projection is z = g(y)."""
 
     def __init__(self, model: Model) -> None:
         super().__init__()
         self.encoder = ResNet(model.encoder, model.width, model.norm)
         self.projector = MLP(self.encoder.features, model.projector, norm=model.norm, output_norm=model.output_norm)
-        rescale(self, model.initial_scale)
+        scale_weights(self, model.initial_scale)
 
     def forward(self, x: Tensor) -> tuple[Tensor, Tensor]:
         """Return the representation and the projection of one view."""
@@ -79,7 +79,7 @@ class Classifier(nn.Module):
         super().__init__()
         self.encoder = encoder
         self.classifier = nn.Linear(encoder.features, classes)
-        initialise(self.classifier)
+        initialise_weights(self.classifier)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the logits (B, classes) of one view."""
@@ -87,14 +87,14 @@ class Classifier(nn.Module):
         return logits
 
 
-def classifier(model: Model, classes: int) -> Classifier:
+def build_classifier(model: Model, classes: int) -> Classifier:
     """Build a classifier with a new encoder."""
     network = Classifier(ResNet(model.encoder, model.width, model.norm), classes)
-    rescale(network, model.initial_scale)
+    scale_weights(network, model.initial_scale)
     return network
 
 
-def predictor(model: Model) -> MLP | None:
+def build_predictor(model: Model) -> MLP | None:
     """Build the predictor q, which predicts target projections from online projections.
 
     Return None if the model has no predictor.
@@ -106,7 +106,7 @@ def predictor(model: Model) -> MLP | None:
         # `identity` is allowed only for a predictor that is a single layer with as many outputs as inputs
         (layer,) = head.layers
         nn.init.eye_(layer.get_parameter("weight"))
-    rescale(head, model.initial_scale)
+    scale_weights(head, model.initial_scale)
     return head
 
 
@@ -138,15 +138,17 @@ class Target(nn.Module):
     state_dict is empty.
     """
 
-    network: Network | None
+    network: EncoderWithProjector | None
 
-    def __init__(self, online: Network, mode: Literal["ema", "constant", "stop_gradient", "online"]) -> None:
+    def __init__(
+        self, online: EncoderWithProjector, mode: Literal["ema", "constant", "stop_gradient", "online"]
+    ) -> None:
         super().__init__()
         self.mode = mode
         self.network = None
         if mode in ("ema", "constant"):
             # process groups cannot be copied, so the target network uses the process groups of the online network
-            groups = {id(norm.group): norm.group for norm in norms(online)}
+            groups = {id(norm.group): norm.group for norm in find_batch_norms(online)}
             self.network = copy.deepcopy(online, groups).requires_grad_(False).train()
 
     def project(self, views: Sequence[Tensor], online: Sequence[Tensor], *, together: bool = False) -> list[Tensor]:
@@ -157,7 +159,7 @@ class Target(nn.Module):
         return [z.detach() for z in online] if self.mode == "stop_gradient" else list(online)
 
     @torch.no_grad()
-    def update(self, online: Network, tau: float) -> None:
+    def update(self, online: EncoderWithProjector, tau: float) -> None:
         """If the mode is `ema`, update the target network's weights: xi <- tau xi + (1 - tau) theta.
 
         Call this method after each update of the online network.

@@ -1,7 +1,7 @@
 """Normalisation layers: group norm, and batch norm with statistics for each view, which processes can share.
 
-The running statistics of batch norm change once per update, when `commit` is called. In networks without batch norm,
-`commit` and the functions whose names begin with `set_` do nothing.
+The running statistics of batch norm change once per update, when `update_running_stats` is called. In networks without batch norm,
+`update_running_stats` and the functions whose names begin with `set_` do nothing.
 
 Batch norm is implemented twice, for code that torch.compile compiles and for code that is not compiled. Compiled code
 uses simple tensor operations, which the compiler combines with the operations before and after them. Code that is not
@@ -23,7 +23,7 @@ from torch.nn import functional as F
 from harness.core.devices import is_accelerator
 
 Norm = Literal["batch", "group"]
-SEEN = ("seen_means", "seen_variances", "seen_count")
+BATCH_STATISTICS = ("seen_means", "seen_variances", "seen_count")
 
 
 class BatchNorm(nn.Module):
@@ -32,7 +32,7 @@ class BatchNorm(nn.Module):
     `momentum` is the weight of a new value in the running statistics, as in torch. haiku's decay rate is 1 minus
     `momentum`. In training, the statistics are computed over the batch or, if `group` is set, over the batches of all
     processes in the group. If a batch contains several `views`, one after the other, each view has its own statistics.
-    The forward pass does not change the running statistics. `commit` updates the running statistics once per update,
+    The forward pass does not change the running statistics. `update_running_stats` updates the running statistics once per update,
     with the mean of all batch statistics since its last call.
     """
 
@@ -54,10 +54,10 @@ class BatchNorm(nn.Module):
         self.group: dist.ProcessGroup | None = None
         self.views = 1
         # For each view, the tensors in SEEN hold the sum of the batch means and the sum of the batch variances since
-        # the last call of `commit`, and the number of batches. The variances are biased, as in haiku, while torch uses
+        # the last call of `update_running_stats`, and the number of batches. The variances are biased, as in haiku, while torch uses
         # unbiased variances. The state_dict does not contain the tensors in SEEN. The number of batches is a tensor
         # too, because torch would otherwise compile the code again for each new number.
-        for name in SEEN:
+        for name in BATCH_STATISTICS:
             self.register_buffer(name, torch.zeros(1, features), persistent=False)
 
     def forward(self, x: Tensor) -> Tensor:
@@ -69,7 +69,7 @@ class BatchNorm(nn.Module):
             if self.views == 1:  # the backward pass of `chunk` would copy the gradient, even for a single part
                 return self._one_view(x, 0)
             return torch.cat([self._one_view(part, view) for view, part in enumerate(x.chunk(self.views))])
-        y, mean, variance = normalise(x, self.weight, self.bias, self.eps, self.views, self.group)
+        y, mean, variance = normalise_views(x, self.weight, self.bias, self.eps, self.views, self.group)
         with torch.no_grad():
             self.seen_means += mean
             self.seen_variances += variance
@@ -109,7 +109,7 @@ class StandardisedConv2d(nn.Conv2d):
         return self._conv_forward(x, (self.weight - mean) * torch.rsqrt(variance + self.eps), self.bias)
 
 
-def normalisation(features: int, norm: Norm, *, offset: bool = True) -> BatchNorm | nn.GroupNorm:
+def build_norm(features: int, norm: Norm, *, offset: bool = True) -> BatchNorm | nn.GroupNorm:
     """Return a layer that normalises `features` channels; without `offset`, the layer has a scale but no bias.
 
     Group norm has 16 groups (arXiv 2010.10241), or fewer if a group would have less than four features. In projector
@@ -123,23 +123,23 @@ def normalisation(features: int, norm: Norm, *, offset: bool = True) -> BatchNor
     return layer
 
 
-def norms(module: nn.Module) -> list[BatchNorm]:
+def find_batch_norms(module: nn.Module) -> list[BatchNorm]:
     """Return every BatchNorm in `module`, in order; `module` can be a BatchNorm itself."""
     return [m for m in module.modules() if isinstance(m, BatchNorm)]
 
 
 @torch.no_grad()
-def commit(modules: Sequence[nn.Module], across: dist.ProcessGroup | None = None) -> None:
+def update_running_stats(modules: Sequence[nn.Module], across: dist.ProcessGroup | None = None) -> None:
     """Update the running statistics of every BatchNorm with the mean of its batch statistics since the last call.
 
     Call this function once per update. To average over processes that do not share statistics, pass a process group
     that contains all processes as `across`.
     """
-    layers = [layer for module in modules for layer in norms(module) if layer.training]
+    layers = [layer for module in modules for layer in find_batch_norms(module) if layer.training]
     if not layers:
         return
     (momentum,) = {layer.momentum for layer in layers}
-    sums = [torch.cat([getattr(layer, name) for layer in layers], dim=1).sum(0) for name in SEEN]
+    sums = [torch.cat([getattr(layer, name) for layer in layers], dim=1).sum(0) for name in BATCH_STATISTICS]
     # the statistics of all layers are concatenated, so that a few GPU kernels are enough for any number of layers
     seen = torch.stack(sums)
     if across is not None:
@@ -149,30 +149,30 @@ def commit(modules: Sequence[nn.Module], across: dist.ProcessGroup | None = None
     weights = (momentum * seen[2].clamp_max(1)).split(features)  # a weight of 0 leaves unused layers unchanged
     running = [layer.running_mean for layer in layers] + [layer.running_var for layer in layers]
     torch._foreach_lerp_(running, [*means, *variances], [*weights, *weights])
-    torch._foreach_zero_([getattr(layer, name) for layer in layers for name in SEEN])
+    torch._foreach_zero_([getattr(layer, name) for layer in layers for name in BATCH_STATISTICS])
 
 
 def set_momentum(module: nn.Module, momentum: float) -> None:
     """Set the weight of new values in the running statistics of every BatchNorm in `module`."""
-    for m in norms(module):
+    for m in find_batch_norms(module):
         m.momentum = momentum
 
 
-def set_views(module: nn.Module, views: int) -> None:
+def set_views_per_batch(module: nn.Module, views: int) -> None:
     """Tell every BatchNorm in `module` that a batch contains `views` views, one after the other."""
-    for layer in norms(module):
+    for layer in find_batch_norms(module):
         layer.views = views
-        for name in SEEN:
+        for name in BATCH_STATISTICS:
             setattr(layer, name, getattr(layer, name).new_zeros(views, layer.weight.numel()))
 
 
-def set_group(module: nn.Module, group: dist.ProcessGroup | None) -> None:
+def set_process_group(module: nn.Module, group: dist.ProcessGroup | None) -> None:
     """Let the processes in `group` share the batch statistics of every BatchNorm in `module`; None ends the sharing."""
-    for m in norms(module):
+    for m in find_batch_norms(module):
         m.group = group
 
 
-def normalise(
+def normalise_views(
     x: Tensor, weight: Tensor, bias: Tensor | None, eps: float, views: int, group: dist.ProcessGroup | None
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Return y = weight u + bias with u = (x - m) / sqrt(v + eps), and the means m and biased variances v.
@@ -186,7 +186,7 @@ def normalise(
 
 
 class _Normalise(torch.autograd.Function):
-    """Computes the output and the gradient of the function `normalise`.
+    """Computes the output and the gradient of the function `normalise_views`.
 
     The gradient of x is weight / sqrt(v + eps) (dy - E[dy] - u E[u dy]), where u is the normalised x, and E is the mean
     over a view's images on all processes. The gradients of weight and bias are computed from the images of this process
@@ -206,13 +206,13 @@ class _Normalise(torch.autograd.Function):
         mean, variance = _moments(x, views)
         if group is not None:
             # Chan's formula combines the variances of the processes more precisely than E[x^2] - E[x]^2 would
-            means, variances = _gathered(torch.stack([mean, variance]), group).unbind(1)
+            means, variances = _all_gather(torch.stack([mean, variance]), group).unbind(1)
             mean = means.mean(0)
             variance = (variances + (means - mean).square()).mean(0)
         deviation = torch.rsqrt(variance + eps)
         scale = weight * deviation
         offset = -mean * scale if bias is None else bias - mean * scale
-        y = _scaled(x, scale, offset)
+        y = _scale_and_shift(x, scale, offset)
         ctx.save_for_backward(x, weight, mean, deviation)
         ctx.views, ctx.group, ctx.biased = views, group, bias is not None
         ctx.mark_non_differentiable(mean, variance)
@@ -221,17 +221,17 @@ class _Normalise(torch.autograd.Function):
     @staticmethod
     def backward(ctx: Any, dy: Tensor, _mean: None, _variance: None) -> tuple[Tensor | None, ...]:
         x, weight, mean, deviation = ctx.saved_tensors
-        sums = torch.stack(_sums(dy, x, mean, deviation, ctx.views))
+        sums = torch.stack(_gradient_sums(dy, x, mean, deviation, ctx.views))
         own_bias, own_weight = sums.sum(1).unbind(0)
         count = x.numel() // x.shape[1] // ctx.views
         if ctx.group is not None:
-            sums = _summed(sums, ctx.group)
+            sums = _all_reduce(sums, ctx.group)
             count *= dist.get_world_size(ctx.group)
         dx = _input_gradient(dy, x, mean, deviation, weight, sums, count)
         return dx, own_weight, own_bias if ctx.biased else None, None, None, None
 
 
-def _gathered(local: Tensor, group: dist.ProcessGroup) -> Tensor:
+def _all_gather(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     """Return the `local` tensors of all processes: (processes, ...)."""
     if torch.compiler.is_compiling():
         return collectives.all_gather_tensor(local[None], 0, group)
@@ -240,7 +240,7 @@ def _gathered(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     return everyone
 
 
-def _summed(local: Tensor, group: dist.ProcessGroup) -> Tensor:
+def _all_reduce(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     """Return the sum of the `local` tensors of all processes; `local` may be overwritten."""
     if torch.compiler.is_compiling():
         return collectives.all_reduce(local, "sum", group)
@@ -251,21 +251,21 @@ def _summed(local: Tensor, group: dist.ProcessGroup) -> Tensor:
 def _moments(x: Tensor, views: int) -> tuple[Tensor, Tensor]:
     """Return the mean and biased variance of each view in this process, in single precision or higher: (views, C)."""
     if torch.compiler.is_compiling():
-        wide = _wide(x.unflatten(0, (views, -1)))
+        wide = _at_least_float32(x.unflatten(0, (views, -1)))
         variance, mean = torch.var_mean(wide, [1, *range(3, wide.ndim)], correction=0)
         return mean, variance
     # torch's kernel for CPUs rounds the statistics to the precision of its input; the one for GPUs does not
-    parts = (x if is_accelerator(x.device) else _wide(x)).chunk(views)
+    parts = (x if is_accelerator(x.device) else _at_least_float32(x)).chunk(views)
     each = [torch.batch_norm_update_stats(part, None, None, 0.0) for part in parts]
     return torch.stack([mean for mean, _ in each]), torch.stack([variance for _, variance in each])
 
 
-def _sums(dy: Tensor, x: Tensor, mean: Tensor, deviation: Tensor, views: int) -> tuple[Tensor, Tensor]:
+def _gradient_sums(dy: Tensor, x: Tensor, mean: Tensor, deviation: Tensor, views: int) -> tuple[Tensor, Tensor]:
     """Return the sums of dy and of u dy over each view in this process, (views, C), where u is the normalised x."""
     if torch.compiler.is_compiling():
-        wide, gradient = (_wide(each.unflatten(0, (views, -1))) for each in (x, dy))
+        wide, gradient = (_at_least_float32(each.unflatten(0, (views, -1))) for each in (x, dy))
         over = [1, *range(3, wide.ndim)]
-        u = (wide - _channels(mean, wide)) * _channels(deviation, wide)
+        u = (wide - _broadcast_over_views(mean, wide)) * _broadcast_over_views(deviation, wide)
         return gradient.sum(over), (gradient * u).sum(over)
     ones = torch.ones_like(mean[0])
     sums_dy, sums_u_dy = [], []
@@ -278,9 +278,9 @@ def _sums(dy: Tensor, x: Tensor, mean: Tensor, deviation: Tensor, views: int) ->
     return torch.stack(sums_dy), torch.stack(sums_u_dy)
 
 
-def _scaled(x: Tensor, factor: Tensor, offset: Tensor) -> Tensor:
+def _scale_and_shift(x: Tensor, factor: Tensor, offset: Tensor) -> Tensor:
     """Return factor * x + offset, where `factor` and `offset` have the shape (views, C)."""
-    return _as(x, torch.addcmul(_images(offset, x), x, _images(factor, x)))
+    return _to_dtype_of(x, torch.addcmul(_repeat_per_image(offset, x), x, _repeat_per_image(factor, x)))
 
 
 def _input_gradient(
@@ -290,16 +290,19 @@ def _input_gradient(
     sum_dy, sum_u_dy = sums.unbind(0)
     # torch.compile makes a single kernel from the next operations, in which repeated multiplications take little time
     if torch.compiler.is_compiling():
-        u = (_wide(x) - _images(mean, x)) * _images(deviation, x)
-        dx = _wide(dy) - _images(sum_dy, x) / count - u * (_images(sum_u_dy, x) / count)
-        return _as(x, dx * _images(weight * deviation, x))
+        u = (_at_least_float32(x) - _repeat_per_image(mean, x)) * _repeat_per_image(deviation, x)
+        dx = _at_least_float32(dy) - _repeat_per_image(sum_dy, x) / count - u * (_repeat_per_image(sum_u_dy, x) / count)
+        return _to_dtype_of(x, dx * _repeat_per_image(weight * deviation, x))
     a = weight * deviation
     b = -a * deviation * sum_u_dy / count
     c = -a * sum_dy / count - b * mean
-    return _as(x, torch.addcmul(torch.addcmul(_images(c, x), x, _images(b, x)), dy, _images(a, x)))
+    return _to_dtype_of(
+        x,
+        torch.addcmul(torch.addcmul(_repeat_per_image(c, x), x, _repeat_per_image(b, x)), dy, _repeat_per_image(a, x)),
+    )
 
 
-def _as(x: Tensor, result: Tensor) -> Tensor:
+def _to_dtype_of(x: Tensor, result: Tensor) -> Tensor:
     """Convert `result` to the dtype of `x`.
 
     If the dtypes are equal, `Tensor.to` must not be called: it would return `result` itself, and torch.compile would
@@ -308,10 +311,10 @@ def _as(x: Tensor, result: Tensor) -> Tensor:
     return result if result.dtype == x.dtype else result.to(x.dtype)
 
 
-def _images(values: Tensor, x: Tensor) -> Tensor:
+def _repeat_per_image(values: Tensor, x: Tensor) -> Tensor:
     """Repeat the `values` (views, C) of each view for all its images in `x`, as a tensor (B, C, 1, 1).
 
-    Reshaping `x` instead would be simpler, but the output of `normalise` would then share the memory of another tensor,
+    Reshaping `x` instead would be simpler, but the output of `normalise_views` would then share the memory of another tensor,
     and autograd would not allow the following ReLU to overwrite the output.
     """
     views, channels = values.shape
@@ -319,11 +322,11 @@ def _images(values: Tensor, x: Tensor) -> Tensor:
     return each.view(-1, channels, *[1] * (x.ndim - 2))
 
 
-def _channels(values: Tensor, parts: Tensor) -> Tensor:
+def _broadcast_over_views(values: Tensor, parts: Tensor) -> Tensor:
     """Reshape `values` (views, C), so that they can be multiplied with `parts` (views, B, C, H, W)."""
     return values.view(len(values), 1, -1, *[1] * (parts.ndim - 3))
 
 
-def _wide(x: Tensor) -> Tensor:
+def _at_least_float32(x: Tensor) -> Tensor:
     """Convert `x` to single precision, unless it already has double precision."""
     return x if x.dtype == torch.float64 else x.float()

@@ -13,7 +13,7 @@ from torch.autograd.graph import saved_tensors_hooks
 from harness.models.resnet import ResNet
 
 
-def multiply_adds(module: nn.Module, input_shape: tuple[int, ...]) -> int:
+def count_multiply_adds(module: nn.Module, input_shape: tuple[int, ...]) -> int:
     """Return the multiply-adds of all convolutions and linear layers in one forward pass in evaluation mode.
 
     The forward pass runs on torch's meta device, which computes only the shapes of tensors, so it is fast for any size
@@ -37,20 +37,20 @@ def multiply_adds(module: nn.Module, input_shape: tuple[int, ...]) -> int:
     return total
 
 
-def recomputed_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> int:
+def count_recomputation_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> int:
     """Return the peak memory for the activations of an image, in bytes, if the backward pass recomputes each block.
 
     The result is the size of the inputs of all blocks, plus the largest memory that is needed inside a block. Only the
     shapes of tensors are computed, on torch's meta device.
     """
     shadow, inputs = copy.deepcopy(encoder).to("meta").eval(), 0
-    insides = [kept_bytes(shadow, image_shape, lambda network, images: network.maps(images, []))]
+    insides = [count_activation_bytes(shadow, image_shape, lambda network, images: network.maps(images, []))]
     with torch.no_grad():
         x = shadow.maps(torch.empty((1, *image_shape), device="meta"), [])
         for stage in shadow.stages:
             for block in shadow.get_submodule(stage).children():
                 inputs += 4 * x.numel()
-                insides.append(kept_bytes(block, tuple(x.shape[1:])))
+                insides.append(count_activation_bytes(block, tuple(x.shape[1:])))
                 x = block(x)
     return inputs + max(insides)
 
@@ -59,7 +59,7 @@ def _whole(network: Any, images: Tensor) -> object:
     return network(images)
 
 
-def kept_bytes(
+def count_activation_bytes(
     module: nn.Module, image_shape: tuple[int, ...], forward: Callable[[Any, Tensor], object] = _whole
 ) -> int:
     """Return the memory in bytes that training keeps for each image until the backward pass, in float32.

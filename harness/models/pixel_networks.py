@@ -10,13 +10,13 @@ from __future__ import annotations
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.models.norm import normalisation
-from harness.models.resnet import ResNet, convolution, initialise
+from harness.models.norm import build_norm
+from harness.models.resnet import ResNet, build_convolution, initialise_weights
 
-CHANNELS = 256  # number of output channels of the two 3x3 convolutions after the encoder
+FCN_HEAD_CHANNELS = 256  # number of output channels of the two 3x3 convolutions after the encoder
 STAGE_DILATION, HEAD_DILATION = 2, 6
 
-FILTERS = (512, 256, 128, 64)
+UP_PROJECTION_FILTERS = (512, 256, 128, 64)
 
 
 class FCN(nn.Module):
@@ -29,16 +29,19 @@ class FCN(nn.Module):
 
     def __init__(self, encoder: ResNet, classes: int) -> None:
         super().__init__()
-        dilate(encoder.get_submodule(encoder.stages[-1]), STAGE_DILATION)
+        dilate_last_stage(encoder.get_submodule(encoder.stages[-1]), STAGE_DILATION)
         self.encoder = encoder
         layers: list[nn.Module] = []
-        for inputs in (encoder.features, CHANNELS):
-            layers += [convolution(inputs, CHANNELS, 3, norm="batch"), normalisation(CHANNELS, "batch")]
+        for inputs in (encoder.features, FCN_HEAD_CHANNELS):
+            layers += [
+                build_convolution(inputs, FCN_HEAD_CHANNELS, 3, norm="batch"),
+                build_norm(FCN_HEAD_CHANNELS, "batch"),
+            ]
             layers.append(nn.ReLU(inplace=True))
         self.head = nn.Sequential(*layers)
-        dilate(self.head, HEAD_DILATION)
-        self.classifier = nn.Conv2d(CHANNELS, classes, 1)
-        initialise(self.classifier)
+        dilate_last_stage(self.head, HEAD_DILATION)
+        self.classifier = nn.Conv2d(FCN_HEAD_CHANNELS, classes, 1)
+        initialise_weights(self.classifier)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return logits (B, classes, H, W) for images (B, 3, H, W).
@@ -50,7 +53,7 @@ class FCN(nn.Module):
         return F.interpolate(coarse, x.shape[-2:], mode="bilinear", align_corners=True)
 
 
-def dilate(module: nn.Module, dilation: int) -> None:
+def dilate_last_stage(module: nn.Module, dilation: int) -> None:
     """Set the stride of all convolutions in `module` to 1, and the dilation of those larger than 1x1 to `dilation`."""
     for layer in module.modules():
         if isinstance(layer, nn.Conv2d):
@@ -70,20 +73,20 @@ class DepthNetwork(nn.Module):
     million parameters. `encoder` is not copied, so its weights change in training.
     """
 
-    def __init__(self, encoder: ResNet, filters: tuple[int, ...] = FILTERS) -> None:
+    def __init__(self, encoder: ResNet, filters: tuple[int, ...] = UP_PROJECTION_FILTERS) -> None:
         super().__init__()
         self.encoder = encoder
         inputs = encoder.features // 2
         layers: list[nn.Module] = [
-            convolution(encoder.features, inputs, 1, norm="batch"),
-            normalisation(inputs, "batch"),
+            build_convolution(encoder.features, inputs, 1, norm="batch"),
+            build_norm(inputs, "batch"),
         ]
         for outputs in filters:
             layers.append(UpProjection(inputs, outputs))
             inputs = outputs
         self.head = nn.Sequential(*layers)
         self.prediction = nn.Conv2d(inputs, 1, 3, padding=1)
-        initialise(self.prediction)
+        initialise_weights(self.prediction)
         self._finer = 2 ** len(filters)
 
     def forward(self, x: Tensor) -> Tensor:
@@ -104,12 +107,12 @@ class UpProjection(nn.Module):
 
     def __init__(self, inputs: int, outputs: int) -> None:
         super().__init__()
-        self.up = up_convolution(inputs, outputs)
-        self.norm1 = normalisation(outputs, "batch")
-        self.conv = convolution(outputs, outputs, 3, norm="batch")
-        self.norm2 = normalisation(outputs, "batch")
-        self.projection = up_convolution(inputs, outputs)
-        self.norm3 = normalisation(outputs, "batch")
+        self.up = build_up_convolution(inputs, outputs)
+        self.norm1 = build_norm(outputs, "batch")
+        self.conv = build_convolution(outputs, outputs, 3, norm="batch")
+        self.norm2 = build_norm(outputs, "batch")
+        self.projection = build_up_convolution(inputs, outputs)
+        self.norm3 = build_norm(outputs, "batch")
 
     def forward(self, x: Tensor) -> Tensor:
         """Return an output (B, outputs, 2 H, 2 W) for an input (B, inputs, H, W)."""
@@ -118,7 +121,7 @@ class UpProjection(nn.Module):
         return F.relu(y + self.norm3(self.projection(x)), inplace=True)
 
 
-def up_convolution(inputs: int, outputs: int) -> nn.ConvTranspose2d:
+def build_up_convolution(inputs: int, outputs: int) -> nn.ConvTranspose2d:
     """Return a layer that doubles the height and width with zeros between the values, and applies a 5x5 convolution.
 
     The layer is a transposed convolution of stride 2, which saves the multiplications by the inserted zeros. The layer
@@ -126,6 +129,6 @@ def up_convolution(inputs: int, outputs: int) -> nn.ConvTranspose2d:
     weights of the layer, (inputs, outputs, 5, 5), are those of the 5x5 convolution rotated by 180 degrees.
     """
     layer = nn.ConvTranspose2d(inputs, outputs, 5, stride=2, padding=2, output_padding=1, bias=False)
-    drawn = convolution(inputs, outputs, 5, norm="batch").weight.detach()
+    drawn = build_convolution(inputs, outputs, 5, norm="batch").weight.detach()
     layer.weight = nn.Parameter(drawn.transpose(0, 1).flip(2, 3).contiguous())
     return layer

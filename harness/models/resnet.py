@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.utils.checkpoint import checkpoint
 
-from harness.models.norm import Norm, StandardisedConv2d, normalisation
+from harness.models.norm import Norm, StandardisedConv2d, build_norm
 
 
 class Convolution(nn.Conv2d):
@@ -44,7 +44,7 @@ class Convolution(nn.Conv2d):
         return usual and self.training and x.is_cpu and not torch.is_autocast_enabled("cpu")
 
 
-class Basic(nn.Module):
+class BasicBlock(nn.Module):
     """Computes relu(x + norm(conv3x3(relu(norm(conv3x3(x)))))).
 
     If the shape changes, a 1x1 convolution is applied to x.
@@ -54,11 +54,11 @@ class Basic(nn.Module):
 
     def __init__(self, inputs: int, channels: int, stride: int, norm: Norm) -> None:
         super().__init__()
-        self.conv1 = convolution(inputs, channels, 3, stride, norm=norm)
-        self.bn1 = normalisation(channels, norm)
-        self.conv2 = convolution(channels, channels, 3, norm=norm)
-        self.bn2 = normalisation(channels, norm)
-        self.downsample = shortcut(inputs, channels, stride, norm)
+        self.conv1 = build_convolution(inputs, channels, 3, stride, norm=norm)
+        self.bn1 = build_norm(channels, norm)
+        self.conv2 = build_convolution(channels, channels, 3, norm=norm)
+        self.bn2 = build_norm(channels, norm)
+        self.downsample = build_shortcut(inputs, channels, stride, norm)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the sum of the convolutions' output and the shortcut, after a ReLU."""
@@ -75,15 +75,15 @@ class Bottleneck(nn.Module):
     def __init__(self, inputs: int, channels: int, stride: int, norm: Norm) -> None:
         super().__init__()
         outputs = channels * self.expansion
-        self.conv1 = convolution(inputs, channels, 1, norm=norm)
-        self.bn1 = normalisation(channels, norm)
-        self.conv2 = convolution(channels, channels, 3, stride, norm=norm)
-        self.bn2 = normalisation(channels, norm)
-        self.conv3 = convolution(channels, outputs, 1, norm=norm)
+        self.conv1 = build_convolution(inputs, channels, 1, norm=norm)
+        self.bn1 = build_norm(channels, norm)
+        self.conv2 = build_convolution(channels, channels, 3, stride, norm=norm)
+        self.bn2 = build_norm(channels, norm)
+        self.conv3 = build_convolution(channels, outputs, 1, norm=norm)
         # The scale of a block's last norm starts at 1, as in the paper's runs. In the released code, the scale of this
         # norm starts at 0, and the README of that code mentions the difference.
-        self.bn3 = normalisation(outputs, norm)
-        self.downsample = shortcut(inputs, outputs, stride, norm)
+        self.bn3 = build_norm(outputs, norm)
+        self.downsample = build_shortcut(inputs, outputs, stride, norm)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the sum of the convolutions' output and the shortcut, after a ReLU."""
@@ -103,7 +103,7 @@ class Stem(nn.Module):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Encoder:
+class Architecture:
     """The architecture of an encoder.
 
     Attributes:
@@ -116,21 +116,21 @@ class Encoder:
 
     """
 
-    block: type[Basic] | type[Bottleneck]
+    block: type[BasicBlock] | type[Bottleneck]
     depths: tuple[int, ...]
     channels: int
     stem: Literal["imagenet", "small", "cifar"]
 
 
-ENCODERS: dict[str, Encoder] = {
-    "resnet_tiny": Encoder(block=Basic, depths=(1, 1, 1), channels=16, stem="small"),
-    "resnet18": Encoder(block=Basic, depths=(2, 2, 2, 2), channels=64, stem="imagenet"),
-    "resnet18_cifar": Encoder(block=Basic, depths=(2, 2, 2, 2), channels=64, stem="cifar"),
-    "resnet34": Encoder(block=Basic, depths=(3, 4, 6, 3), channels=64, stem="imagenet"),
-    "resnet50": Encoder(block=Bottleneck, depths=(3, 4, 6, 3), channels=64, stem="imagenet"),
-    "resnet101": Encoder(block=Bottleneck, depths=(3, 4, 23, 3), channels=64, stem="imagenet"),
-    "resnet152": Encoder(block=Bottleneck, depths=(3, 8, 36, 3), channels=64, stem="imagenet"),
-    "resnet200": Encoder(block=Bottleneck, depths=(3, 24, 36, 3), channels=64, stem="imagenet"),
+ENCODERS: dict[str, Architecture] = {
+    "resnet_tiny": Architecture(block=BasicBlock, depths=(1, 1, 1), channels=16, stem="small"),
+    "resnet18": Architecture(block=BasicBlock, depths=(2, 2, 2, 2), channels=64, stem="imagenet"),
+    "resnet18_cifar": Architecture(block=BasicBlock, depths=(2, 2, 2, 2), channels=64, stem="cifar"),
+    "resnet34": Architecture(block=BasicBlock, depths=(3, 4, 6, 3), channels=64, stem="imagenet"),
+    "resnet50": Architecture(block=Bottleneck, depths=(3, 4, 6, 3), channels=64, stem="imagenet"),
+    "resnet101": Architecture(block=Bottleneck, depths=(3, 4, 23, 3), channels=64, stem="imagenet"),
+    "resnet152": Architecture(block=Bottleneck, depths=(3, 8, 36, 3), channels=64, stem="imagenet"),
+    "resnet200": Architecture(block=Bottleneck, depths=(3, 24, 36, 3), channels=64, stem="imagenet"),
 }
 
 
@@ -151,10 +151,10 @@ class ResNet(nn.Module):
             raise ValueError(f"no encoder named {encoder!r}: choose one of {', '.join(ENCODERS)}")
         plan = ENCODERS[encoder]
         base = plan.channels * width
-        self.conv1 = convolution(
+        self.conv1 = build_convolution(
             3, base, 7 if plan.stem == "imagenet" else 3, 1 if plan.stem == "cifar" else 2, norm=norm
         )
-        self.bn1 = normalisation(base, norm)
+        self.bn1 = build_norm(base, norm)
         self.pool = nn.MaxPool2d(3, 2, 1) if plan.stem == "imagenet" else nn.Identity()
         self.stem = Stem()
         self.stages = [f"layer{i}" for i in range(1, len(plan.depths) + 1)]
@@ -183,10 +183,10 @@ class ResNet(nn.Module):
         x = x.contiguous(memory_format=torch.channels_last)
         stem = (x, self.conv1, self.bn1, self.pool)
         if self.recomputes and torch.is_grad_enabled():
-            x = _kept_as_input(self.stem, *stem)
+            x = _run_with_recomputation(self.stem, *stem)
             for name in stages:
                 for block in self.get_submodule(name).children():
-                    x = _kept_as_input(block, x)
+                    x = _run_with_recomputation(block, x)
             return x
         x = self.stem(*stem)
         for name in stages:
@@ -194,7 +194,7 @@ class ResNet(nn.Module):
         return x
 
 
-def _kept_as_input(part: nn.Module, *given: Any) -> Tensor:
+def _run_with_recomputation(part: nn.Module, *given: Any) -> Tensor:
     """Execute a part of the network, and keep only its input; the backward pass executes the part again.
 
     If a layer is executed again in the backward pass, batch norm records the same statistics twice, which does not
@@ -205,7 +205,7 @@ def _kept_as_input(part: nn.Module, *given: Any) -> Tensor:
     return y
 
 
-def recompute(networks: Sequence[nn.Module]) -> None:
+def enable_recomputation(networks: Sequence[nn.Module]) -> None:
     """Make the encoders in `networks` compute activations inside blocks again in the backward pass, to save memory."""
     for network in networks:
         for module in network.modules():
@@ -213,31 +213,31 @@ def recompute(networks: Sequence[nn.Module]) -> None:
                 module.recomputes = True
 
 
-def convolution(inputs: int, outputs: int, size: int, stride: int = 1, *, norm: Norm) -> nn.Conv2d:
+def build_convolution(inputs: int, outputs: int, size: int, stride: int = 1, *, norm: Norm) -> nn.Conv2d:
     """Return a convolution without bias and with a padding of size // 2.
 
     With group norm, the weights of the convolution are standardised.
     """
     kind = Convolution if norm == "batch" else StandardisedConv2d
     layer = kind(inputs, outputs, size, stride, padding=size // 2, bias=False)
-    initialise(layer)
+    initialise_weights(layer)
     return layer
 
 
-def shortcut(inputs: int, outputs: int, stride: int, norm: Norm) -> nn.Module:
+def build_shortcut(inputs: int, outputs: int, stride: int, norm: Norm) -> nn.Module:
     """Return a layer that does nothing or, if the shape of the data changes, a 1x1 convolution and a norm."""
     if stride == 1 and inputs == outputs:
         return nn.Identity()
-    return nn.Sequential(convolution(inputs, outputs, 1, stride, norm=norm), normalisation(outputs, norm))
+    return nn.Sequential(build_convolution(inputs, outputs, 1, stride, norm=norm), build_norm(outputs, norm))
 
 
-def parameter_count(encoder: str, width: int = 1) -> int:
+def count_parameters(encoder: str, width: int = 1) -> int:
     """Return the number of parameters of an encoder, without creating it; both types of norm give the same number."""
     with torch.device("meta"):
         return sum(p.numel() for p in ResNet(encoder, width).parameters())
 
 
-def initialise(layer: nn.Conv2d | nn.Linear) -> None:
+def initialise_weights(layer: nn.Conv2d | nn.Linear) -> None:
     """Draw the weights of a layer from N(0, 1 / inputs), truncated at two standard deviations; set its bias to zero.
 
     The released code uses this truncated normal distribution, which is haiku's default for linear layers and
@@ -254,7 +254,7 @@ def initialise(layer: nn.Conv2d | nn.Linear) -> None:
 
 
 @torch.no_grad()
-def rescale(module: nn.Module, factor: float) -> None:
+def scale_weights(module: nn.Module, factor: float) -> None:
     """Multiply the weights of every convolution and linear layer in `module` by `factor`."""
     for layer in module.modules():
         if isinstance(layer, nn.Conv2d | nn.Linear):

@@ -39,7 +39,7 @@ class MachineSpeeds:
 class RunCost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
-    `Work` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
+    `Work` explains `temporary_bytes` and `count_activation_bytes`. If the run did not share its GPU, it would cost `saved_hours`
     more.
     """
 
@@ -70,18 +70,21 @@ def _count_encoder_cost(form: Form) -> None:
     import torch  # noqa: PLC0415  # takes seconds, and is rarely needed
 
     from harness.interop.infer_architecture import build_imported_encoder  # noqa: PLC0415  # imports torch
-    from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes  # noqa: PLC0415  # imports torch
+    from harness.models.pass_cost import count_activation_bytes, count_multiply_adds, count_recomputation_bytes  # noqa: PLC0415  # imports torch
 
     encoder, _, width = form.encoder.rpartition("_x")
     shape, known = (3, form.image_size, form.image_size), read_network_costs().encoders.get(form.encoder)
     with torch.device("meta"):
         network = build_imported_encoder(encoder, int(width))
-    kept = kept_bytes(network, shape)
+    kept = count_activation_bytes(network, shape)
     read_network_costs().encoders[form.encoder] = EncoderCost(
         parameters=sum(parameter.numel() for parameter in network.parameters()),
         features=network.features,
-        recomputed=known.recomputed if known else recomputed_bytes(network, shape) / kept,
-        multiply_adds={**(known.multiply_adds if known else {}), form.image_size: multiply_adds(network, (1, *shape))},
+        recomputed=known.recomputed if known else count_recomputation_bytes(network, shape) / kept,
+        multiply_adds={
+            **(known.multiply_adds if known else {}),
+            form.image_size: count_multiply_adds(network, (1, *shape)),
+        },
         kept_bytes={**(known.kept_bytes if known else {}), form.image_size: kept},
     )
 

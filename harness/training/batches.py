@@ -1,7 +1,7 @@
 """Provide the images that this process gets for each update, and prepare them during the previous update.
 
-`Feed` provides augmented views, and `SceneFeed` provides whole images with masks, boxes or depth maps. Every training
-of a network loads its images through `Feed` or `SceneFeed`.
+`ViewFeed` provides augmented views, and `SceneFeed` provides whole images with masks, boxes or depth maps. Every training
+of a network loads its images through `ViewFeed` or `SceneFeed`.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import Pretrain
 from harness.specs.views import View
-from harness.training.distributed import Ranks, from_all_ranks
-from harness.training.prefetch import LookAhead, _tensors_in
+from harness.training.distributed import Ranks, gather_objects
+from harness.training.prefetch import Prefetcher, find_tensors
 
 if TYPE_CHECKING:
     from harness.specs.finetune import Finetune
@@ -36,10 +36,10 @@ if TYPE_CHECKING:
 CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many images at a time
 
 T = TypeVar("T")
-Made = TypeVar("Made")
+PreparedImage = TypeVar("Made")
 
 
-class StreamFeed(ABC, Generic[T]):
+class BatchFeed(ABC, Generic[T]):
     """Provides the images that this process gets in each update.
 
     Args:
@@ -53,26 +53,26 @@ class StreamFeed(ABC, Generic[T]):
         self._numbers, self._device, self._plan = numbers, ranks.device, ranks.plan
         self.images = len(numbers)  # the number of images in an epoch
         self._stream = ShuffledEpochs(self.images, seed)
-        self._ahead: LookAhead[T] | None = None
+        self._ahead: Prefetcher[T] | None = None
         self._looks_ahead = True
 
     def batches(self, first: int, total: int) -> Iterator[T]:
         """Return an iterator over the batches of the updates `first` to `total` - 1."""
         if not self._looks_ahead:
             return self._made(first, total)
-        self._ahead = LookAhead(self._made(first, total), self._device)
+        self._ahead = Prefetcher(self._made(first, total), self._device)
         return iter(self._ahead)
 
-    def prove_look_ahead(self, note: Callable[[str], None]) -> None:
+    def verify_prefetching(self, note: Callable[[str], None]) -> None:
         """Prepare a batch in advance as a test; if it has wrong images, warn, and prepare no batches in advance.
 
         All ranks must call this function together.
         """
         if not has_streams(self._device):
             return
-        alone, ahead = next(self._made(0, 1)), next(iter(LookAhead(self._made(0, 1), self._device)))
-        own = all(map(torch.equal, _tensors_in(alone), _tensors_in(ahead)))
-        self._looks_ahead = all(from_all_ranks(own))
+        alone, ahead = next(self._made(0, 1)), next(iter(Prefetcher(self._made(0, 1), self._device)))
+        own = all(map(torch.equal, find_tensors(alone), find_tensors(ahead)))
+        self._looks_ahead = all(gather_objects(own))
         if not self._looks_ahead:
             note("batches are not prepared during updates, which is slower: a batch prepared this way had wrong images")
 
@@ -122,7 +122,7 @@ class TrainingBatch:
     labels: Tensor
 
 
-class Feed(StreamFeed[TrainingBatch]):
+class ViewFeed(BatchFeed[TrainingBatch]):
     """Loads and augments the batches that the spec of a training describes."""
 
     def __init__(
@@ -167,17 +167,17 @@ class Feed(StreamFeed[TrainingBatch]):
         return tuple(augment.make_views(crops, draws, mean, std, self._threads) for crops, draws in each)
 
 
-def noise(shape: tuple[int, ...], seed: int, device: torch.device, dtype: torch.dtype) -> Tensor:
+def noise_images(shape: tuple[int, ...], seed: int, device: torch.device, dtype: torch.dtype) -> Tensor:
     """Return random numbers that are distributed like normalised images; torch's global random numbers are not used."""
     return torch.randn(shape, generator=torch.Generator(device).manual_seed(seed), device=device, dtype=dtype)
 
 
 # A function that prepares an image. Its arguments are the epoch, the index of the image in the original dataset, the
 # pixels (H, W, 3) in uint8, and the stored mask, boxes or depths.
-Make = Callable[[int, int, Tensor, bytes], Made]
+PrepareImage = Callable[[int, int, Tensor, bytes], PreparedImage]
 
 
-class SceneFeed(StreamFeed[T], Generic[Made, T]):
+class SceneFeed(BatchFeed[T], Generic[PreparedImage, T]):
     """Loads the batches of a split; `make` prepares each image, and `collate` combines the images on the device."""
 
     def __init__(
@@ -185,8 +185,8 @@ class SceneFeed(StreamFeed[T], Generic[Made, T]):
         dataset: Dataset,
         split: str,
         seed: int,
-        make: Make[Made],
-        collate: Callable[[list[Made], torch.device], T],
+        make: PrepareImage[PreparedImage],
+        collate: Callable[[list[PreparedImage], torch.device], T],
         ranks: Ranks,
     ) -> None:
         self._scenes, self._make, self._collate = DenseLoader(dataset, split, ranks.threads), make, collate
@@ -200,6 +200,6 @@ class SceneFeed(StreamFeed[T], Generic[Made, T]):
             for images in self._scenes.batches(order, self._own, self._at(epochs)):
                 yield self._collate(images, self._device)
 
-    def _at(self, epochs: Integers) -> Callable[[int, int, Tensor, bytes], Made]:
+    def _at(self, epochs: Integers) -> Callable[[int, int, Tensor, bytes], PreparedImage]:
         """Return a function that calls `make` with the epoch of an image, which it looks up in `epochs`."""
         return lambda place, number, pixels, target: self._make(int(epochs[place]), number, pixels, target)

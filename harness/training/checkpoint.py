@@ -15,9 +15,17 @@ from harness.core.atomic_write import write_durably
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
 
-KEPT = 2
+KEPT_CHECKPOINTS = 2
 # loading a checkpoint raises one of these errors if the file is damaged, cut off, empty, or filled with zeros
-UNREADABLE = (RuntimeError, EOFError, OSError, KeyError, ValueError, pickle.UnpicklingError, zipfile.BadZipFile)
+UNREADABLE_CHECKPOINT_ERRORS = (
+    RuntimeError,
+    EOFError,
+    OSError,
+    KeyError,
+    ValueError,
+    pickle.UnpicklingError,
+    zipfile.BadZipFile,
+)
 _FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 
@@ -55,7 +63,7 @@ class Checkpoints:
         path = self.folder / f"checkpoint-{step:09d}.pt"
         write_durably(path, lambda file: _write({"step": step, "state": state}, file))
         paths = self._paths()
-        for other in set(paths) - set(paths[: paths.index(path) + 1][-KEPT:]):
+        for other in set(paths) - set(paths[: paths.index(path) + 1][-KEPT_CHECKPOINTS:]):
             other.unlink()
         return path
 
@@ -72,7 +80,7 @@ class Checkpoints:
                 _verify(path)
                 saved = torch.load(path, map_location="cpu", weights_only=True)
                 return int(saved["step"]), saved["state"]
-            except UNREADABLE as error:
+            except UNREADABLE_CHECKPOINT_ERRORS as error:
                 self._warn(f"{path} cannot be read ({type(error).__name__}); using the previous checkpoint")
         return None
 

@@ -10,12 +10,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-STD_COLLAPSED = 0.2
-RANK_COLLAPSED = 1.5
-LAST = 5  # number of measurements that are averaged to decide whether a run has collapsed
+COLLAPSED_BELOW_SPREAD = 0.2
+COLLAPSED_BELOW_RANK = 1.5
+LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
 
 
-def spread(projections: Tensor) -> float:
+def projection_spread(projections: Tensor) -> float:
     """Return the standard deviation of z/|z| for projections z, averaged over the d dimensions, times sqrt(d).
 
     The result is 1 if the projections point evenly in all directions, and 0 if all point in the same direction.
@@ -63,6 +63,8 @@ def uniformity(vectors: Tensor, t: float = 2.0) -> Tensor:
     return (-t * distances.square()).logsumexp(0) - math.log(len(distances))
 
 
-def collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
-    """Return whether a run has collapsed: the mean of the last results of `spread` or `effective_rank` is too low."""
-    return fmean(spreads[-LAST:]) < STD_COLLAPSED or fmean(ranks[-LAST:]) < RANK_COLLAPSED
+def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
+    """Return whether a run has collapsed: the mean of the last results of `projection_spread` or `effective_rank` is too low."""
+    return (
+        fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
+    )

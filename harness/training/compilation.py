@@ -6,47 +6,43 @@ of equal shape are compiled only once, which shortens the compilation of a whole
 """
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Iterable
-from harness.core.devices import can_compile_kernels
-from harness.core.devices import compiler_warning
-from harness.models.heads import MLP
-from harness.models.norm import norms
-from harness.models.resnet import Basic
-from harness.models.resnet import Bottleneck
-from harness.models.resnet import ResNet
-from harness.models.resnet import Stem
-from harness.specs.base import Precision
-from harness.training.distributed import from_all_ranks
-from harness.training.precision import networks_precision
-from harness.training.state import State
-from harness.training.state import SupervisedState
-from torch import Tensor
-from torch import nn
-from torch.nn import functional as F
-from typing import Any
+
 import copy
-import torch
 import warnings
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from harness.core.devices import can_compile_kernels, compiler_warning
+from harness.models.heads import MLP
+from harness.models.norm import find_batch_norms
+from harness.models.resnet import BasicBlock, Bottleneck, ResNet, Stem
+from harness.specs.base import Precision
+from harness.training.distributed import gather_objects
+from harness.training.precision import autocast_networks
+from harness.training.state import State, SupervisedState
 
 Backend = str | Callable[..., Any]  # the type of the argument `backend` of torch.compile
-BLOCKS = (Stem, Basic, Bottleneck, MLP)
+COMPILED_BLOCKS = (Stem, BasicBlock, Bottleneck, MLP)
 # By default, torch compiles a function for at most 8 different inputs.
 # A network needs one version for each shape of its blocks, both with and without gradients.
-VARIANTS = 128
+RECOMPILE_LIMIT = 128
 # The largest differences that rounding may cause between two computations of the same gradient or representation.
 # Each difference is relative to the length of the gradient; a wrong gradient differs by about its whole length.
-TOLERANCES: dict[Precision, float] = {"float64": 1e-9, "float32": 1e-2, "tf32": 0.2, "bfloat16": 0.5}
-DAMPED_SCALE = 0.1
+ROUNDING_TOLERANCES: dict[Precision, float] = {"float64": 1e-9, "float32": 1e-2, "tf32": 0.2, "bfloat16": 0.5}
+DAMPED_RESIDUAL_SCALE = 0.1
 
 
-def all_ranks_compile(device: torch.device, note: Callable[[str], None]) -> bool:
+def all_ranks_can_compile(device: torch.device, note: Callable[[str], None]) -> bool:
     """Return whether every rank can compile kernels for its device; pass the reason to `note` if a GPU cannot.
 
     All ranks must call this function together. If only some ranks compiled their networks, these ranks would wait in
     vain for the others.
     """
-    reasons = [reason for reason in from_all_ranks(compiler_warning(device)) if reason is not None]
+    reasons = [reason for reason in gather_objects(compiler_warning(device)) if reason is not None]
     if reasons:
         note(reasons[0])
     return not reasons and can_compile_kernels(device)
@@ -60,8 +56,10 @@ def damp_residuals(networks: Iterable[nn.Module]) -> None:
     almost nothing in common. With small residuals, the same kernels give gradients that can be compared.
     """
     for block in (module for network in networks for module in network.modules()):
-        if isinstance(block, Basic | Bottleneck):
-            (block.bn2 if isinstance(block, Basic) else block.bn3).weight.clamp_(-DAMPED_SCALE, DAMPED_SCALE)
+        if isinstance(block, BasicBlock | Bottleneck):
+            (block.bn2 if isinstance(block, BasicBlock) else block.bn3).weight.clamp_(
+                -DAMPED_RESIDUAL_SCALE, DAMPED_RESIDUAL_SCALE
+            )
 
 
 def compile_networks(state: State | SupervisedState, backend: Backend = "inductor") -> None:
@@ -83,28 +81,28 @@ def compile_encoder(encoder: ResNet, view: Tensor, precision: Precision, backend
     """
     fast = copy.deepcopy(encoder)
     _compile_blocks(fast, backend)
-    with networks_precision(precision, view.device):
-        fault = _fault(encoder(view).float(), lambda: fast(view).float(), precision)
+    with autocast_networks(precision, view.device):
+        fault = _find_compile_fault(encoder(view).float(), lambda: fast(view).float(), precision)
     if fault is None:
         return fast
     warnings.warn(f"the encoder {fault}; it runs uncompiled, which is slower", stacklevel=2)
     return encoder
 
 
-def compile_trained(network: nn.Module, view: Tensor, precision: Precision, backend: Backend = "inductor") -> None:
+def compile_for_training(network: nn.Module, view: Tensor, precision: Precision, backend: Backend = "inductor") -> None:
     """Compile a network for training; if compilation changes the gradient for `view`, warn and do not compile it.
 
     The comparison uses copies of the network, so it changes neither running statistics nor gradients. All processes
     must call this function at the same time, because they share batch statistics.
     """
     # process groups cannot be copied, so the copies of the network use the original groups
-    groups = {id(layer.group): layer.group for layer in norms(network)}
+    groups = {id(layer.group): layer.group for layer in find_batch_norms(network)}
     slow, fast = copy.deepcopy(network, dict(groups)), copy.deepcopy(network, dict(groups))
     damp_residuals([slow, fast])
     _compile_blocks(fast, backend)
     learned = _gradient(slow, view, precision)
-    own = _fault(learned, lambda: _gradient(fast, view, precision), precision)
-    fault = next(filter(None, from_all_ranks(own)), None)  # all processes must make the same decision
+    own = _find_compile_fault(learned, lambda: _gradient(fast, view, precision), precision)
+    fault = next(filter(None, gather_objects(own)), None)  # all processes must make the same decision
     if fault is None:
         _compile_blocks(network, backend)
     else:
@@ -113,13 +111,13 @@ def compile_trained(network: nn.Module, view: Tensor, precision: Precision, back
 
 def _gradient(network: nn.Module, view: Tensor, precision: Precision) -> Tensor:
     """Return the gradient of the mean squared output of a network, for the images in `view`."""
-    with networks_precision(precision, view.device):
+    with autocast_networks(precision, view.device):
         said = network(view)
     said.float().square().mean().backward()
     return torch.cat([one.grad.flatten().float() for one in network.parameters() if one.grad is not None])
 
 
-def _fault(plain: Tensor, compiled: Callable[[], Tensor], precision: Precision) -> str | None:
+def _find_compile_fault(plain: Tensor, compiled: Callable[[], Tensor], precision: Precision) -> str | None:
     """Return why a compiled network cannot be used.
 
     Return None if the compiled network gives the same result as the network before compilation.
@@ -128,14 +126,14 @@ def _fault(plain: Tensor, compiled: Callable[[], Tensor], precision: Precision) 
         off = float((compiled() - plain).norm() / plain.norm())
     except Exception as error:  # the compiler may raise many types of errors
         return f"cannot be compiled ({type(error).__name__})"
-    return None if off <= TOLERANCES[precision] else f"is off by {off:.2g} (relative error) when compiled"
+    return None if off <= ROUNDING_TOLERANCES[precision] else f"is off by {off:.2g} (relative error) when compiled"
 
 
 def _compile_blocks(network: nn.Module, backend: Backend) -> None:
-    torch._dynamo.config.recompile_limit = VARIANTS
-    torch._dynamo.config.accumulated_recompile_limit = 8 * VARIANTS
+    torch._dynamo.config.recompile_limit = RECOMPILE_LIMIT
+    torch._dynamo.config.accumulated_recompile_limit = 8 * RECOMPILE_LIMIT
     for block in network.modules():
-        if isinstance(block, BLOCKS):
+        if isinstance(block, COMPILED_BLOCKS):
             block.compile(fullgraph=True, dynamic=False, backend=backend)
     batches = _EqualBatches()
     network.register_forward_pre_hook(batches.fill_up)

@@ -14,7 +14,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from harness.training.batch_plan import BatchPlan, BatchPlanError
-from harness.training.gradient_exchange import averaging
+from harness.training.gradient_exchange import average_gradients
 
 T = TypeVar("T")
 CPU = torch.device("cpu")
@@ -28,7 +28,7 @@ def world_and_rank() -> tuple[int, int]:
     return (dist.get_world_size(), dist.get_rank()) if dist.is_initialized() else (1, 0)
 
 
-def from_rank_0(act: Callable[[], T]) -> T:
+def broadcast_from_rank0(act: Callable[[], T]) -> T:
     """Call `act` in the first process only, and return its result in every process."""
     world, rank = world_and_rank()
     if world == 1:
@@ -38,7 +38,7 @@ def from_rank_0(act: Callable[[], T]) -> T:
     return value[0]  # type: ignore[return-value]  # after the broadcast, the value is a T
 
 
-def from_all_ranks(own: T) -> list[T]:
+def gather_objects(own: T) -> list[T]:
     """Collect the value `own` of every rank, and return all values in the order of the ranks."""
     world, _ = world_and_rank()
     values = [own] * world
@@ -100,18 +100,18 @@ class Ranks:
         """A function that concatenates a tensor over all processes that share statistics, and passes gradients back."""
         if self.group is None:
             return lambda local: local
-        return partial(gather, group=self.group)
+        return partial(gather_with_gradient, group=self.group)
 
     def gather_all(self, value: Tensor) -> Tensor:
         """Concatenate the tensors `value` of all processes, for reports and checks."""
-        return value if self.everyone is None else gather(value, self.everyone)
+        return value if self.everyone is None else gather_with_gradient(value, self.everyone)
 
     @property
     def everyone(self) -> dist.ProcessGroup | None:
         """The group of all processes; None if there is only one process."""
         return dist.group.WORLD if self.plan.world > 1 else None
 
-    def averaging(self, parameters: Sequence[Tensor]) -> AbstractContextManager[None]:
+    def average_gradients(self, parameters: Sequence[Tensor]) -> AbstractContextManager[None]:
         """Return a context in which the gradients of a backward pass are averaged over all processes.
 
         The loss of each process is a mean over its own images, so the averaged gradient is that of the whole batch.
@@ -121,7 +121,7 @@ class Ranks:
         # groups at the same time, because the ranks could block each other. NCCL_LAUNCH_ORDER_IMPLICIT would order the
         # operations, but torch does not promise that the order suffices.
         one_group = self.group is None or self.group is self.everyone
-        return averaging(parameters, self.plan.world, during_backward=one_group)
+        return average_gradients(parameters, self.plan.world, during_backward=one_group)
 
     def average(self, value: Tensor) -> Tensor:
         """Return the mean of a value over all processes, for reports; no gradients are passed back."""
@@ -142,13 +142,13 @@ class Ranks:
 
         The processes may find different checkpoints if shared storage is not up to date on every node.
         """
-        steps = from_all_ranks(step)
+        steps = gather_objects(step)
         if len(set(steps)) > 1:
             raise RuntimeError(
                 f"the ranks find checkpoints of different updates: {steps}; all ranks must see the same storage"
             )
 
-    def first_alone(self, act: Callable[[], T]) -> T:
+    def rank0_first(self, act: Callable[[], T]) -> T:
         """Call `act` in the first process, then in all others, which can read the files that the first has written."""
         if self.everyone is None:
             return act()
@@ -181,6 +181,6 @@ class _Gather(torch.autograd.Function):
         return gradient[first : first + ctx.size], None
 
 
-def gather(local: Tensor, group: dist.ProcessGroup) -> Tensor:
+def gather_with_gradient(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     """Concatenate the tensors `local` of all processes along the first dimension; all must have the same shape."""
     return _Gather.apply(local, group)

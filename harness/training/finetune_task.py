@@ -9,14 +9,14 @@ from torch import nn
 
 from harness.specs.base import Precision, Tuning
 from harness.specs.pretraining import OptimizerSpec
-from harness.training.batches import StreamFeed, noise
-from harness.training.compilation import all_ranks_compile, compile_trained
+from harness.training.batches import BatchFeed, noise_images
+from harness.training.compilation import all_ranks_can_compile, compile_for_training
 from harness.training.optimizers import build_optimizer
 
 N = TypeVar("N", bound=nn.Module)
 
 
-class FinetuneBase(Generic[N]):
+class FinetuneTask(Generic[N]):
     """Holds a network and its optimizer.
 
     The network consists of the parts `encoder`, `head` and, in some networks, `last`.
@@ -25,7 +25,7 @@ class FinetuneBase(Generic[N]):
     def __init__(
         self,
         spec: Tuning,
-        feed: StreamFeed[Any],
+        feed: BatchFeed[Any],
         network: N,
         encoder: nn.Module,
         head: nn.Module,
@@ -45,9 +45,9 @@ class FinetuneBase(Generic[N]):
     def compile_for(self, images: int, height: int, width: int, precision: Precision) -> None:
         """Compile the network for batches of the given shape, if kernels can be compiled for the device."""
         weight = next(self.network.parameters())
-        if all_ranks_compile(weight.device, warnings.warn):
-            view = noise((images, 3, height, width), 0, weight.device, weight.dtype)
-            compile_trained(self.network, view, precision)
+        if all_ranks_can_compile(weight.device, warnings.warn):
+            view = noise_images((images, 3, height, width), 0, weight.device, weight.dtype)
+            compile_for_training(self.network, view, precision)
 
     @property
     def networks(self) -> list[nn.Module]:

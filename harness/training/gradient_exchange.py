@@ -19,7 +19,7 @@ BUCKET_BYTES = 25 << 20
 
 
 @contextmanager
-def averaging(parameters: Sequence[Tensor], world: int, during_backward: bool = True) -> Iterator[None]:
+def average_gradients(parameters: Sequence[Tensor], world: int, during_backward: bool = True) -> Iterator[None]:
     """Average each parameter's gradient over the ranks, after the backward pass inside the `with` block.
 
     `during_backward` sends gradients as soon as they are ready, instead of all at the end.

@@ -14,30 +14,30 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from harness.methods.supervised import least_loss
+from harness.methods.supervised import smoothed_label_entropy
 from harness.specs.datasets import DATASETS
 from harness.specs.own_method import limits
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
 from harness.training.state import State, SupervisedState
 
-UPDATES = 500  # number of updates that are checked, at the start of a training
-LOOK_EVERY = 25  # number of updates between two checks; more frequent checks would often wait for the GPU
-SLACK = 1e-3  # by this much a loss may exceed its bounds, because of rounding
+CHECKED_UPDATES = 500  # number of updates that are checked, at the start of a training
+CHECK_EVERY = 25  # number of updates between two checks; more frequent checks would often wait for the GPU
+LOSS_RANGE_TOLERANCE = 1e-3  # by this much a loss may exceed its bounds, because of rounding
 
 
 class InvariantError(RuntimeError):
     """Raised if a training does not do what its spec says, because continuing would be a waste."""
 
 
-def inspect(state: State | SupervisedState, spec: Pretrain, ranks: Ranks) -> None:
+def check_state(state: State | SupervisedState, spec: Pretrain, ranks: Ranks) -> None:
     """Check the networks after an update; raise InvariantError for the first mistake that is found."""
     broken = next(_broken(state, spec, ranks), None)
     if broken:
         raise InvariantError(f"update {state.updates}: {broken}")
 
 
-class FirstUpdates:
+class FirstUpdatesCheck:
     """Records the images and losses of the first updates, and checks them in groups of LOOK_EVERY updates.
 
     Args:
@@ -54,9 +54,9 @@ class FirstUpdates:
 
     def keep(self, step: int, images: Tensor, loss: Tensor) -> None:
         """Record the dataset index of each image that this process has used in update `step`, and the update's loss."""
-        if step < UPDATES:
+        if step < CHECKED_UPDATES:
             self._kept.append((step, images, loss.detach()))
-        if len(self._kept) == LOOK_EVERY or step == UPDATES:
+        if len(self._kept) == CHECK_EVERY or step == CHECKED_UPDATES:
             self.look()
 
     def look(self) -> None:
@@ -82,7 +82,7 @@ class FirstUpdates:
             return
         objective = self._spec.objective
         low, high = limits(objective.method.loss_range) if objective.method else loss_range(self._spec)
-        if not low - SLACK <= loss <= high + SLACK:
+        if not low - LOSS_RANGE_TOLERANCE <= loss <= high + LOSS_RANGE_TOLERANCE:
             yield f"the loss is {loss:g}, but {(objective.method or objective).name} only allows {low:g} to {high:g}"
 
 
@@ -138,7 +138,7 @@ def loss_range(spec: Pretrain) -> tuple[float, float]:
     """
     objective = spec.objective
     if objective.name == "supervised":
-        return least_loss(DATASETS[spec.data.dataset].classes, objective.label_smoothing), math.inf
+        return smoothed_label_entropy(DATASETS[spec.data.dataset].classes, objective.label_smoothing), math.inf
     if objective.name == "align":
         weight = objective.cross_model or 0.0
         return min(0.0, 4 * weight), 4 + max(0.0, 4 * weight)

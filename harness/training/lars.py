@@ -58,7 +58,7 @@ class LARS(TorchOptimizer):
     def _update(self, group: dict[str, Any], weights: list[Tensor]) -> None:
         updates = [w.grad for w in weights if w.grad is not None]
         if group["adapt"]:
-            updates = _adapted(weights, updates, group["weight_decay"], group["trust"])
+            updates = _scale_by_trust_ratio(weights, updates, group["weight_decay"], group["trust"])
         for w in weights:
             if not self.state[w]:
                 self.state[w]["momentum"] = torch.zeros_like(w)
@@ -68,7 +68,9 @@ class LARS(TorchOptimizer):
         torch._foreach_add_(weights, momenta, alpha=-group["lr"])
 
 
-def _adapted(weights: list[Tensor], gradients: list[Tensor], weight_decay: float, trust: float) -> list[Tensor]:
+def _scale_by_trust_ratio(
+    weights: list[Tensor], gradients: list[Tensor], weight_decay: float, trust: float
+) -> list[Tensor]:
     """Return u = g + weight_decay w, multiplied by trust |w| / |u|, without waiting for the GPU."""
     updates = list(torch._foreach_add(gradients, weights, alpha=weight_decay))
     w_norms = torch.stack(torch._foreach_norm(weights))

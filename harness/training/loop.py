@@ -62,7 +62,7 @@ class Task(Protocol):
         """Execute the update with the number `step`."""
         ...
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         """Return the metrics of the last update."""
         ...
 
@@ -86,7 +86,7 @@ class Cadence:
 
 
 @dataclass(frozen=True)
-class Progress:
+class TrainingProgress:
     """The progress of a run, which is reported after every update and is not part of the results."""
 
     done: int
@@ -105,7 +105,7 @@ class Observer(Protocol):
 
     def report(self, step: int, metrics: dict[str, float]) -> None: ...
 
-    def progress(self, progress: Progress) -> None: ...
+    def progress(self, progress: TrainingProgress) -> None: ...
 
     def stopping(self) -> bool:
         """Return whether the training should stop; this must be fast, because it is called after every update."""
@@ -155,12 +155,12 @@ class Training:
         self.done += 1
         if self.done % self._every == 0 or self.done == task.total:
             # all processes call `diagnose`, because they may have to exchange data in it
-            diagnostics = task.diagnose()
+            diagnostics = task.last_metrics()
             if self._writes:
                 self._observer.report(self.done, {f"{task.name}.{name}": value for name, value in diagnostics.items()})
         if self._writes:
             seconds = time.monotonic() - self._started
-            self._observer.progress(Progress(self.done, task.total, seconds, self._resumed_at))
+            self._observer.progress(TrainingProgress(self.done, task.total, seconds, self._resumed_at))
 
     @property
     def due(self) -> bool:
@@ -182,13 +182,13 @@ class Training:
         self._pause = max(self._cadence.checkpoint_seconds, (self._last_saved - begun) / self._cadence.checkpoint_share)
 
 
-def run(training: Training) -> None:
+def train_to_end(training: Training) -> None:
     """Execute all remaining updates of a training; raise Diverged if its loss is no longer finite."""
-    for _, end in together([training]):
+    for _, end in train_on_shared_batches([training]):
         raise end
 
 
-def together(trainings: Sequence[Training]) -> Iterator[tuple[Training, Diverged]]:
+def train_on_shared_batches(trainings: Sequence[Training]) -> Iterator[tuple[Training, Diverged]]:
     """Execute all remaining updates of several trainings, which use the same batches.
 
     All trainings must start at the same update; otherwise, ValueError is raised. If a training diverges, it is yielded,

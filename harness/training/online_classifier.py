@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.models.resnet import initialise
+from harness.models.resnet import initialise_weights
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer
@@ -25,7 +25,7 @@ class OnlineClassifier:
         self, features: int, classes: int, spec: OptimizerSpec, device: torch.device, dtype: torch.dtype
     ) -> None:
         layer = nn.Linear(features, classes)
-        initialise(layer)
+        initialise_weights(layer)
         self.layer = layer.to(device, dtype)
         self.optimizer = build_optimizer(spec, self.layer, nn.Identity(), None)
         self.correct = torch.zeros((), device=device)
@@ -35,7 +35,7 @@ class OnlineClassifier:
         logits = self.layer(representations.detach())
         self.correct = (logits.argmax(1) == labels).float().mean()
         self.optimizer.zero_grad(set_to_none=True)
-        with ranks.averaging(list(self.layer.parameters())):
+        with ranks.average_gradients(list(self.layer.parameters())):
             F.cross_entropy(logits, labels).backward()
         for group in self.optimizer.param_groups:
             group["lr"] = learning_rate

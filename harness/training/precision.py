@@ -21,12 +21,12 @@ from harness.specs.base import Precision, Spec
 M_TRIM_THRESHOLD, M_MMAP_MAX = -1, -4  # the values of these constants in the C header malloc.h
 
 
-def parameters_type(precision: Precision) -> torch.dtype:
+def parameter_dtype(precision: Precision) -> torch.dtype:
     """Return the dtype of a network's parameters, which is also used for all computations outside the networks."""
     return torch.float64 if precision == "float64" else torch.float32
 
 
-def networks_precision(precision: Precision, device: torch.device) -> AbstractContextManager[object]:
+def autocast_networks(precision: Precision, device: torch.device) -> AbstractContextManager[object]:
     """Return a context in which networks compute in the given precision.
 
     The backward pass uses the same precision as the forward pass.
@@ -34,14 +34,14 @@ def networks_precision(precision: Precision, device: torch.device) -> AbstractCo
     return torch.autocast(device.type, torch.bfloat16) if precision == "bfloat16" else nullcontext()
 
 
-def said_of(network: nn.Module, view: Tensor, precision: Precision) -> Tensor:
+def forward_in_precision(network: nn.Module, view: Tensor, precision: Precision) -> Tensor:
     """Return a network's output for a batch of images, computed in `precision` and converted to the images' dtype."""
-    with networks_precision(precision, view.device):
+    with autocast_networks(precision, view.device):
         said: Tensor = network(view)
     return said.to(view.dtype)
 
 
-def precision_of(spec: Spec) -> Precision:
+def run_precision(spec: Spec) -> Precision:
     """Return the precision of a run; if its spec has no such setting, the precision is float32."""
     return getattr(spec, "precision", "float32")
 

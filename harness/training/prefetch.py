@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
-from typing import TYPE_CHECKING, Generic
+from typing import Generic, TypeVar
 
 import torch
 from torch import Tensor
 
 from harness.core.devices import has_streams
 
-if TYPE_CHECKING:
-    pass
-
 T = TypeVar("T")
 
 
-class LookAhead(Generic[T]):
+class Prefetcher(Generic[T]):
     """Iterates over batches. On a GPU, the next batch is prepared during each update, in a separate CUDA stream.
 
     A batch is a tensor, or a list, tuple or dataclass of tensors.
@@ -56,7 +53,7 @@ class LookAhead(Generic[T]):
             before, after = (torch.cuda.Event(enable_timing=True) for _ in range(2))
             before.record(main)
             main.wait_stream(side)
-            for tensor in _tensors_in(batch):
+            for tensor in find_tensors(batch):
                 # without `record_stream`, torch could reuse the tensor's memory before the update has finished
                 tensor.record_stream(main)
             ready = following()
@@ -66,12 +63,12 @@ class LookAhead(Generic[T]):
             batch = ready
 
 
-def _tensors_in(batch: object) -> Iterator[Tensor]:
+def find_tensors(batch: object) -> Iterator[Tensor]:
     if isinstance(batch, Tensor):
         yield batch
     elif isinstance(batch, list | tuple):
         for part in batch:
-            yield from _tensors_in(part)
+            yield from find_tensors(part)
     elif is_dataclass(batch):
         for field in fields(batch):
-            yield from _tensors_in(getattr(batch, field.name))
+            yield from find_tensors(getattr(batch, field.name))

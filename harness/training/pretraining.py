@@ -20,7 +20,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
 from harness.specs.pretraining import Pretrain
 from harness.training import collapse_diagnostics, invariants
-from harness.training.batches import Feed, TrainingBatch, noise
+from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
@@ -30,10 +30,10 @@ from harness.training.state import State, SupervisedState, build_state
 from harness.training.step import Plan, StepOutputs, update
 from harness.training.supervised import Supervised
 
-LAST_EPOCHS = 10  # as in the RAFT paper, alignment and uniformity are averaged over the last ten epochs
+AVERAGED_EPOCHS = 10  # as in the RAFT paper, alignment and uniformity are averaged over the last ten epochs
 # alignment and uniformity use at most this many images of an update, because the number of pairs grows quadratically
 PAIRED_IMAGES = 1024
-MEASUREMENTS = 10  # how many times `online_knn` measures the encoder
+KNN_MEASUREMENTS = 10  # how many times `online_knn` measures the encoder
 
 
 class Pretraining:
@@ -56,8 +56,8 @@ class Pretraining:
     ) -> None:
         self.spec, self.ranks, self.device = spec, ranks, ranks.device
         views = spec.data.views
-        self._feed = Feed(spec, (views.first, views.second), dataset, ranks)
-        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks, spec)
+        self._feed = ViewFeed(spec, (views.first, views.second), dataset, ranks)
+        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, spec)
         self.plan = Plan(spec, self._feed.images)
         self.total = self.plan.total
         self.state = build_state(spec, self.device, ranks)
@@ -67,14 +67,14 @@ class Pretraining:
             features = self.state.online.encoder.features
             self._probe = OnlineClassifier(features, dataset.classes, spec.optimizer, self.device, self.state.dtype)
         self._online_knn = online_knn
-        tail = total_updates(min(LAST_EPOCHS, spec.schedule.epochs), self._feed.images, spec.schedule.update_batch)
+        tail = total_updates(min(AVERAGED_EPOCHS, spec.schedule.epochs), self._feed.images, spec.schedule.update_batch)
         self._tail_from = self.total - max(1, tail)
 
     def feed(self, first: int) -> Iterator[TrainingBatch]:
         return self._feed.batches(first, self.total)
 
-    def prove_feed(self, note: Callable[[str], None]) -> None:
-        self._feed.prove_look_ahead(note)
+    def verify_prefetching(self, note: Callable[[str], None]) -> None:
+        self._feed.verify_prefetching(note)
 
     def update(self, step: int, batch: TrainingBatch) -> None:
         self._last = update(self.state, self.plan, step, batch.groups, self.ranks)
@@ -84,8 +84,8 @@ class Pretraining:
         if step >= self._tail_from:
             numbers = _spread_and_meet(self._last[1], self.ranks)
             self.state.tail = {name: self.state.tail.get(name, 0.0) + number for name, number in numbers.items()}
-        if step < invariants.UPDATES:
-            invariants.inspect(self.state, self.spec, self.ranks)
+        if step < invariants.CHECKED_UPDATES:
+            invariants.check_state(self.state, self.spec, self.ranks)
         self._first.keep(step, batch.images, self._last[0])
 
     def trial_update(self, state: State | SupervisedState, number: int) -> Tensor:
@@ -96,10 +96,10 @@ class Pretraining:
         assert isinstance(state, State)
         plan = self.ranks.plan
         shape = (2, plan.groups_per_rank, plan.microbatch, 3, *2 * [self.spec.data.image_size])
-        views = noise(shape, number, self.device, state.dtype)
+        views = noise_images(shape, number, self.device, state.dtype)
         return update(state, self.plan, self.total // 2 + number, zip(*views, strict=True), self.ranks)[0]
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "diagnostics follow an update"
         self._first.look()
         state, (loss, seen) = self.state, self._last
@@ -116,7 +116,7 @@ class Pretraining:
         if not math.isfinite(numbers["loss"]):
             raise Diverged(state.updates, numbers)
         everyone = self.ranks.gather_all(seen.projections)
-        numbers["spread"] = collapse_diagnostics.spread(everyone)
+        numbers["spread"] = collapse_diagnostics.projection_spread(everyone)
         numbers["effective_rank"] = collapse_diagnostics.effective_rank(everyone)
         numbers["representation_norm"] = float(self.ranks.average(collapse_diagnostics.mean_norm(seen.representations)))
         numbers["projection_norm"] = float(collapse_diagnostics.mean_norm(everyone))
@@ -127,10 +127,13 @@ class Pretraining:
         if self._probe is not None:
             numbers["online_top1"] = self._probe.top1(self.ranks)
         before = state.history[-1]["updates"] if state.history else 0
-        if self._online_knn and MEASUREMENTS * state.updates // self.total > MEASUREMENTS * before // self.total:
+        if (
+            self._online_knn
+            and KNN_MEASUREMENTS * state.updates // self.total > KNN_MEASUREMENTS * before // self.total
+        ):
             found = self._online_knn(state.online.encoder)
             numbers |= {"knn_valid": found["top1"], "knn_valid_top5": found["top5"]}
-        state.history = [*state.history, numbers][-collapse_diagnostics.LAST :]
+        state.history = [*state.history, numbers][-collapse_diagnostics.LAST_REPORTS :]
         return numbers
 
     def results(self) -> dict[str, float]:
@@ -145,7 +148,7 @@ class Pretraining:
     def flags(self) -> dict[str, bool]:
         history = self.state.history
         spreads, ranks = [one["spread"] for one in history], [one["effective_rank"] for one in history]
-        return {"collapsed": collapse_diagnostics.collapsed(spreads, ranks)}
+        return {"collapsed": collapse_diagnostics.is_collapsed(spreads, ranks)}
 
     def save_encoder(self, path: Path) -> None:
         """Save the encoder, without projector and predictor."""

@@ -20,23 +20,23 @@ def peak_learning_rate(base: float, batch: int, optimizer: Literal["lars", "sgd"
     return base if optimizer == "adam" else base * batch / 256
 
 
-def cosine(update: int, total: int, peak: float) -> float:
+def cosine_decay(update: int, total: int, peak: float) -> float:
     """Return a value that falls from `peak` to 0 as half a cosine wave, and stays 0 from update `total` on."""
     return peak * (math.cos(math.pi * min(update / total, 1)) + 1) / 2
 
 
-def tenths(update: int, total: int, peak: float, drops: Sequence[float]) -> float:
+def step_decay(update: int, total: int, peak: float, drops: Sequence[float]) -> float:
     """Return `peak`, divided by 10 at each of the times in `drops`, which are fractions of `total`."""
     return peak / 10 ** sum(update >= drop * total for drop in drops)
 
 
-def learning_rate(
+def warmup_and_decay(
     update: int, total: int, warmup: int, peak: float, decay: Literal["cosine", "none"] = "cosine"
 ) -> float:
     """Return the learning rate: it rises linearly from 0 to `peak`, then falls as half a cosine or stays at `peak`."""
     if update < warmup:
         return peak * update / warmup
-    return peak if decay == "none" else cosine(update - warmup, total - warmup, peak)
+    return peak if decay == "none" else cosine_decay(update - warmup, total - warmup, peak)
 
 
 def tau(update: int, total: int, tau_base: float, schedule: Literal["cosine", "constant"] = "cosine") -> float:
@@ -44,4 +44,4 @@ def tau(update: int, total: int, tau_base: float, schedule: Literal["cosine", "c
 
     For update k of K, the rising tau is 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2.
     """
-    return tau_base if schedule == "constant" else 1 - cosine(update, total, 1 - tau_base)
+    return tau_base if schedule == "constant" else 1 - cosine_decay(update, total, 1 - tau_base)

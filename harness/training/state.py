@@ -11,11 +11,11 @@ from torch import Tensor, nn
 
 from harness.methods.own_method import OwnMethod
 from harness.models import norm
-from harness.models.heads import MLP, Classifier, Network, Target, classifier, predictor
+from harness.models.heads import MLP, Classifier, EncoderWithProjector, Target, build_classifier, build_predictor
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer
-from harness.training.precision import parameters_type
+from harness.training.precision import parameter_dtype
 
 
 class Learner(Protocol):
@@ -36,7 +36,7 @@ class Learner(Protocol):
 class State:
     """The state of a self-supervised pretraining; `ema_updates` counts the updates of the target network."""
 
-    online: Network
+    online: EncoderWithProjector
     predictor: MLP | None
     target: Target
     optimizer: torch.optim.Optimizer
@@ -68,7 +68,7 @@ class State:
         """From now on, pass both views through each network in a single batch, each with its own statistics."""
         self.views_together = True
         for network in self.networks:
-            norm.set_views(network, 2)
+            norm.set_views_per_batch(network, 2)
 
     def state_dict(self) -> dict[str, Any]:
         return {
@@ -131,7 +131,7 @@ def copied(state: S) -> S:
 
     Process groups cannot be copied, so the copy uses the process groups of the original.
     """
-    groups = {id(layer.group): layer.group for network in state.networks for layer in norm.norms(network)}
+    groups = {id(layer.group): layer.group for network in state.networks for layer in norm.find_batch_norms(network)}
     return copy.deepcopy(state, dict(groups))
 
 
@@ -141,9 +141,9 @@ def build_state(spec: Pretrain, device: torch.device, ranks: Ranks) -> State:
     The target network starts as a copy of the online network.
     """
     torch.manual_seed(spec.seed)
-    dtype = parameters_type(spec.precision)
-    online = Network(spec.model).to(device, dtype)
-    head = predictor(spec.model)
+    dtype = parameter_dtype(spec.precision)
+    online = EncoderWithProjector(spec.model).to(device, dtype)
+    head = build_predictor(spec.model)
     head = None if head is None else head.to(device, dtype)
     assert spec.objective.target is not None, "supervised training uses build_supervised"
     target = Target(online, spec.objective.target)
@@ -151,7 +151,7 @@ def build_state(spec: Pretrain, device: torch.device, ranks: Ranks) -> State:
     state = State(online, head, target, optimizer)
     for module in state.networks:
         module.train()
-        norm.set_group(module, ranks.group)
+        norm.set_process_group(module, ranks.group)
     if ranks.group is not None:  # each layer then sends the statistics of both views in one message
         state.join_views()
     return state
@@ -160,6 +160,6 @@ def build_state(spec: Pretrain, device: torch.device, ranks: Ranks) -> State:
 def build_supervised(spec: Pretrain, classes: int, device: torch.device, ranks: Ranks) -> SupervisedState:
     """Create the initial state of a supervised pretraining, which depends only on the seed."""
     torch.manual_seed(spec.seed)
-    network = classifier(spec.model, classes).to(device, parameters_type(spec.precision)).train()
-    norm.set_group(network, ranks.group)
+    network = build_classifier(spec.model, classes).to(device, parameter_dtype(spec.precision)).train()
+    norm.set_process_group(network, ranks.group)
     return SupervisedState(network, build_optimizer(spec.optimizer, network.encoder, network.classifier, None))

@@ -12,13 +12,13 @@ from torch import Tensor
 
 from harness.methods.ablations import pair_loss
 from harness.methods.optimal_predictor import least_squares_prediction
-from harness.methods.supervised import supervised_loss
+from harness.methods.supervised import smoothed_cross_entropy
 from harness.models import norm
 from harness.models.heads import pass_views
 from harness.specs.pretraining import Pretrain
 from harness.training.distributed import Ranks
-from harness.training.precision import networks_precision, said_of
-from harness.training.schedules import learning_rate, peak_learning_rate, tau, total_updates
+from harness.training.precision import autocast_networks, forward_in_precision
+from harness.training.schedules import peak_learning_rate, tau, total_updates, warmup_and_decay
 from harness.training.state import Learner, State, SupervisedState
 
 
@@ -44,7 +44,7 @@ class Plan:
         warmup = total_updates(schedule.warmup_epochs, self.images, schedule.update_batch)
         optimizer = self.spec.optimizer
         peak = peak_learning_rate(optimizer.base_lr, schedule.update_batch, optimizer.name)
-        return learning_rate(step, self.total, warmup, peak, schedule.decay)
+        return warmup_and_decay(step, self.total, warmup, peak, schedule.decay)
 
     def tau(self, step: int) -> float | None:
         """Return the target network's decay rate tau for an update; None if this network is not a moving average."""
@@ -104,9 +104,9 @@ def update_supervised(
 
     def losses() -> Iterator[Tensor]:
         for view, labels in groups:
-            logits = said_of(state.network, view, plan.spec.precision)
+            logits = forward_in_precision(state.network, view, plan.spec.precision)
             seen.append(logits.detach())
-            yield supervised_loss(logits, labels, plan.spec.objective.label_smoothing)
+            yield smoothed_cross_entropy(logits, labels, plan.spec.objective.label_smoothing)
 
     return descend(state, plan, step, losses(), ranks), torch.cat(seen)
 
@@ -129,13 +129,13 @@ def descend(state: Learner, plan: Rates, step: int, losses: Iterable[Tensor], ra
     for loss in losses:
         found.append(loss.detach())
         last = len(found) == ranks.plan.groups_per_rank
-        with ranks.averaging(state.parameters()) if last else nullcontext():
+        with ranks.average_gradients(state.parameters()) if last else nullcontext():
             (loss / ranks.plan.groups_per_rank).backward()
     for group in state.optimizer.param_groups:
         group["lr"] = plan.learning_rate(step) * group["multiplier"]
     state.optimizer.step()
     # if all images are in one group, all processes have equal batch statistics, which need not be averaged
-    norm.commit(state.networks, across=ranks.everyone if ranks.plan.groups > 1 else None)
+    norm.update_running_stats(state.networks, across=ranks.everyone if ranks.plan.groups > 1 else None)
     state.updates += 1
     return torch.stack(found).mean()
 
@@ -143,7 +143,7 @@ def descend(state: Learner, plan: Rates, step: int, losses: Iterable[Tensor], ra
 def group_loss(state: State, spec: Pretrain, view1: Tensor, view2: Tensor, ranks: Ranks) -> tuple[Tensor, StepOutputs]:
     """Return the loss and the outputs for images that share batch statistics; each view has its own statistics."""
     views, together = (view1, view2), state.views_together
-    with networks_precision(spec.precision, view1.device):
+    with autocast_networks(spec.precision, view1.device):
         (representations, online1), (_, online2) = pass_views(state.online, views, together=together)
         target1, target2 = state.target.project(views, (online1, online2), together=together)
     # everything outside the networks is computed with the dtype of the parameters
@@ -170,6 +170,6 @@ def _predictions(
         return first, least_squares_prediction(online[1], target[0], gather=ranks.gather)
     if state.predictor is None:
         return online
-    with networks_precision(spec.precision, online[0].device):
+    with autocast_networks(spec.precision, online[0].device):
         first, second = pass_views(state.predictor, online, together=state.views_together)
     return first.to(state.dtype), second.to(state.dtype)

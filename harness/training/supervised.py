@@ -14,7 +14,7 @@ from torch import Tensor
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import Pretrain
 from harness.training import collapse_diagnostics, invariants
-from harness.training.batches import Feed, TrainingBatch, noise
+from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
@@ -29,8 +29,8 @@ class Supervised:
 
     def __init__(self, spec: Pretrain, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.ranks = spec, ranks
-        self._feed = Feed(spec, (spec.data.views.first,), dataset, ranks)
-        self._first = invariants.FirstUpdates(self._feed.expected_images, ranks, spec)
+        self._feed = ViewFeed(spec, (spec.data.views.first,), dataset, ranks)
+        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, spec)
         self.plan = Plan(spec, self._feed.images)
         self.total = self.plan.total
         self.state = build_supervised(spec, dataset.classes, ranks.device, ranks)
@@ -39,16 +39,16 @@ class Supervised:
     def feed(self, first: int) -> Iterator[TrainingBatch]:
         return self._feed.batches(first, self.total)
 
-    def prove_feed(self, note: Callable[[str], None]) -> None:
-        self._feed.prove_look_ahead(note)
+    def verify_prefetching(self, note: Callable[[str], None]) -> None:
+        self._feed.verify_prefetching(note)
 
     def update(self, step: int, batch: TrainingBatch) -> None:
         labels = batch.labels.split(self.ranks.plan.microbatch)
         groups = ((view, own) for (view,), own in zip(batch.groups, labels, strict=True))
         loss, logits = update_supervised(self.state, self.plan, step, groups, self.ranks)
         self._last = loss, (logits.argmax(1) == batch.labels).double().mean()
-        if step < invariants.UPDATES:
-            invariants.inspect(self.state, self.spec, self.ranks)
+        if step < invariants.CHECKED_UPDATES:
+            invariants.check_state(self.state, self.spec, self.ranks)
         self._first.keep(step, batch.images, loss)
 
     def trial_update(self, state: State | SupervisedState, number: int) -> Tensor:
@@ -59,16 +59,16 @@ class Supervised:
         assert isinstance(state, SupervisedState)
         plan, classifier = self.ranks.plan, state.network.classifier
         shape = (plan.groups_per_rank, plan.microbatch, 3, *2 * [self.spec.data.image_size])
-        views = noise(shape, number, classifier.weight.device, classifier.weight.dtype)
+        views = noise_images(shape, number, classifier.weight.device, classifier.weight.dtype)
         labels = torch.arange(plan.microbatch, device=views.device) % classifier.out_features
         groups = ((view, labels) for view in views)
         return update_supervised(state, self.plan, self.total // 2 + number, groups, self.ranks)[0]
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "diagnostics follow an update"
         self._first.look()
         numbers = diagnosed(self._last, self.plan, self.state.updates, self.ranks)
-        self.state.history = [*self.state.history, numbers][-collapse_diagnostics.LAST :]
+        self.state.history = [*self.state.history, numbers][-collapse_diagnostics.LAST_REPORTS :]
         return numbers
 
     @torch.no_grad()

@@ -22,8 +22,8 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_depth
 from harness.evaluation.depth import DepthTraining, filters
 from harness.evaluation.seal import Seal
-from harness.models.norm import commit
-from harness.models.pixel_networks import FILTERS
+from harness.models.norm import update_running_stats
+from harness.models.pixel_networks import UP_PROJECTION_FILTERS
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import Depth
@@ -109,9 +109,9 @@ def test_first_updates_equal_plain_torch(nyu: Dataset, spec: Depth) -> None:
         loss = plain_loss(network(batch.normalized_images(nyu.mean, nyu.std, torch.float64)), batch.depths.double())
         loss.backward()
         optimizer.step()
-        commit([network])
+        update_running_stats([network])
         task.update(step, batch)
-        numbers = task.diagnose()
+        numbers = task.last_metrics()
         assert numbers["loss"] == pytest.approx(float(loss.detach()), rel=1e-12)
         assert numbers["learning_rate"] == spec.learning_rate
     task.close()
@@ -210,17 +210,17 @@ def test_a_nan_loss_ends_the_training(task: DepthTraining) -> None:
     """Check that the training ends when it is about to report a loss that is not finite."""
     feed = task.feed(0)
     task.update(0, next(feed))
-    task.diagnose()
+    task.last_metrics()
     task.network.prediction.weight.data.fill_(torch.nan)
     task.update(1, next(feed))
     with pytest.raises(loop.Diverged, match="not finite at update 2"):
-        task.diagnose()
+        task.last_metrics()
 
 
 def test_the_width_of_the_decoder() -> None:
     """Check the decoder's widths: 512, 256, 128 and 64 for ResNet-50, and in proportion for other encoders."""
     with torch.device("meta"):
-        assert filters(ResNet("resnet50")) == FILTERS == (512, 256, 128, 64)
+        assert filters(ResNet("resnet50")) == UP_PROJECTION_FILTERS == (512, 256, 128, 64)
         assert filters(ResNet("resnet50", 2)) == (1024, 512, 256, 128)
         assert filters(ResNet("resnet_tiny")) == (16, 8, 4, 2)
 

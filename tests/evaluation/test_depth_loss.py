@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from torch import Tensor
 
-from harness.evaluation.depth import reverse_huber
+from harness.evaluation.depth import reverse_huber_loss
 
 
 def alone(x: Tensor) -> Tensor:
@@ -42,7 +42,7 @@ def written_out(predicted: list[float], depth: list[float]) -> float:
 def test_the_loss_equals_the_paper(seed: int) -> None:
     """Check the loss against the formula, with pixels without depth ignored."""
     predicted, depth = draw(seed)
-    loss = reverse_huber(predicted, depth, gather=alone)
+    loss = reverse_huber_loss(predicted, depth, gather=alone)
     expected = written_out(predicted.flatten().tolist(), depth.flatten().tolist())
     assert loss.item() == pytest.approx(expected, rel=1e-12)
 
@@ -50,14 +50,14 @@ def test_the_loss_equals_the_paper(seed: int) -> None:
 def test_an_example() -> None:
     """Check the loss for errors of 0.5, 1, 2 and 5: c is 1, so these errors cost 0.5, 1, 2.5 and 13."""
     predicted, depth = torch.tensor([1.5, 3.0, 1.0, 9.0]), torch.tensor([1.0, 4.0, 3.0, 4.0])
-    assert reverse_huber(predicted, depth, gather=alone).item() == pytest.approx((0.5 + 1 + 2.5 + 13) / 4)
+    assert reverse_huber_loss(predicted, depth, gather=alone).item() == pytest.approx((0.5 + 1 + 2.5 + 13) / 4)
 
 
 def test_the_gradient_equals_the_formula() -> None:
     """Check the gradient: sign(x) for errors |x| <= c and x / c for larger errors, divided by the number of pixels."""
     predicted, depth = draw()
     predicted.requires_grad_()
-    reverse_huber(predicted, depth, gather=alone).backward()
+    reverse_huber_loss(predicted, depth, gather=alone).backward()
     known = torch.isfinite(depth) & (depth > 0)
     x = (predicted.detach() - depth)[known]
     c = x.abs().max() / 5
@@ -71,7 +71,7 @@ def test_the_largest_error_is_taken_over_all_ranks() -> None:
     """Check that the largest error and the number of pixels are taken over all ranks."""
     predicted, depth = draw()
     predicted.requires_grad_()
-    whole = reverse_huber(predicted, depth, gather=alone)
+    whole = reverse_huber_loss(predicted, depth, gather=alone)
     (expected,) = torch.autograd.grad(whole, predicted)
     known = torch.isfinite(depth) & (depth > 0)
     error = (predicted.detach() - depth).where(known, 0).abs()
@@ -81,7 +81,7 @@ def test_the_largest_error_is_taken_over_all_ranks() -> None:
     losses = []
     for part, truth in zip(predicted.split(2), depth.split(2), strict=True):
         answers = iter(gathered)
-        losses.append(reverse_huber(part, truth, gather=lambda x, answers=answers: next(answers).to(x.dtype)))
+        losses.append(reverse_huber_loss(part, truth, gather=lambda x, answers=answers: next(answers).to(x.dtype)))
     loss = torch.stack(losses).mean()
     torch.testing.assert_close(loss, whole)
     torch.testing.assert_close(torch.autograd.grad(loss, predicted)[0], expected)
@@ -91,7 +91,7 @@ def test_the_largest_error_is_taken_over_all_ranks() -> None:
 def test_without_errors_or_depths_the_loss_is_0(truth: float) -> None:
     """Check that loss and gradient are 0 if all predictions are exact, or if no pixel has a measured depth."""
     predicted = torch.full((2, 3, 3), 2.0, requires_grad=True)
-    loss = reverse_huber(predicted, torch.full((2, 3, 3), truth), gather=alone)
+    loss = reverse_huber_loss(predicted, torch.full((2, 3, 3), truth), gather=alone)
     loss.backward()
     assert loss.item() == 0
     assert predicted.grad is not None

@@ -24,7 +24,7 @@ from harness.evaluation.detection import LOSSES, DetectionTraining, Example, lon
 from harness.evaluation.metrics.detection_ap import BoxTally
 from harness.evaluation.seal import Seal
 from harness.models.faster_rcnn import Detections
-from harness.models.norm import commit, set_momentum
+from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.detection import Detection
@@ -113,7 +113,7 @@ def test_updates_equal_plain_torch(spec: Detection, scenes: Dataset) -> None:
             group["lr"] = rate
         optimizer.step()
         task.update(step, batch)
-        numbers = task.diagnose()
+        numbers = task.last_metrics()
         assert numbers["loss"] == pytest.approx(float(total.detach()), rel=1e-7)
         assert numbers["loss"] == pytest.approx(sum(numbers[name] for name in LOSSES), rel=1e-7)
         assert numbers["learning_rate"] == pytest.approx(rate)
@@ -200,11 +200,11 @@ def test_a_nan_loss_ends_the_training(task: DetectionTraining) -> None:
     """Check that the training ends when it is about to report a loss that is not finite."""
     feed = task.feed(0)
     task.update(0, next(feed))
-    task.diagnose()
+    task.last_metrics()
     task.network.encoder.conv1.weight.data.fill_(torch.nan)
     task.update(1, next(feed))
     with pytest.raises(loop.Diverged, match="not finite at update 2"):
-        task.diagnose()
+        task.last_metrics()
 
 
 def truths(scenes: Dataset) -> list[tuple[tuple[int, ...], Tensor]]:
@@ -259,7 +259,7 @@ def calibrated(scenes: Dataset) -> ResNet:
     views = torch.stack([normalised(image[:, :60, :60].permute(1, 2, 0), scenes).float() for image in images])
     set_momentum(encoder, 1.0)
     encoder.train()(views)
-    commit([encoder])
+    update_running_stats([encoder])
     return encoder
 
 

@@ -29,7 +29,7 @@ from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labe
 from harness.evaluation.finetune import Finetuning, HopelessError, chance, check_classes, statistics_share
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import held_out
-from harness.models.norm import BatchNorm, commit
+from harness.models.norm import BatchNorm, update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.finetune import Finetune
@@ -84,9 +84,9 @@ def test_first_updates_equal_plain_torch(digits: Dataset, spec: Finetune) -> Non
         for group in optimizer.param_groups:
             group["lr"] = peak * (1 + math.cos(math.pi * step / total)) / 2
         optimizer.step()
-        commit([network])
+        update_running_stats([network])
         task.update(step, batch)
-        assert task.diagnose()["loss"] == pytest.approx(float(loss.detach()), rel=1e-12)
+        assert task.last_metrics()["loss"] == pytest.approx(float(loss.detach()), rel=1e-12)
     task.close()
     ours = task.network.encoder.state_dict()
     for name, value in encoder.state_dict().items():
@@ -150,7 +150,7 @@ def test_each_class_of_voc_2007_is_a_binary_problem(spec: Finetune, voc: Dataset
     total = 0.0
     for row, own in zip(said.tolist(), flags, strict=True):
         total += sum(math.log1p(math.exp(-flag * x)) for x, flag in zip(row, own.tolist(), strict=True) if flag)
-    numbers = task.diagnose()
+    numbers = task.last_metrics()
     assert numbers["loss"] == pytest.approx(total / len(flags), rel=1e-12)
     right = [own[np.argmax(row)] == PRESENT for row, own in zip(said.tolist(), flags, strict=True)]
     assert numbers["train_top1"] == pytest.approx(100 * np.mean(right))
@@ -229,11 +229,11 @@ def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
     """Check that the fine-tuning ends when it is about to report a loss that is not finite."""
     feed = task.feed(0)
     task.update(0, next(feed))
-    task.diagnose()
+    task.last_metrics()
     task.network.classifier.weight.data.fill_(torch.nan)
     task.update(1, next(feed))
     with pytest.raises(loop.Diverged, match="not finite at update 2"):
-        task.diagnose()
+        task.last_metrics()
 
 
 def test_a_candidate_near_chance_level_ends_early(spec: Finetune, digits: Dataset, tmp_path: Path) -> None:

@@ -58,7 +58,7 @@ class Silent:
     def report(self, step: int, metrics: dict[str, float]) -> None:
         self.reports.append(metrics)
 
-    def progress(self, progress: loop.Progress) -> None:
+    def progress(self, progress: loop.TrainingProgress) -> None:
         """Ignore a message about the progress."""
 
     def stopping(self) -> bool:
@@ -91,7 +91,7 @@ def trained(spec: Linear, digits: Dataset, tmp_path: Path) -> Iterator[LinearEva
 def run(task: LinearEvaluation, folder: Path) -> Silent:
     """Make all updates of an evaluation, and return the observer that has stored its metrics."""
     observer = Silent()
-    loop.run(
+    loop.train_to_end(
         loop.Training(
             task,
             checkpoints=Checkpoints(folder),

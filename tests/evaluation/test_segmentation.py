@@ -22,7 +22,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import VOID, decode_mask
 from harness.evaluation.segmentation import SegmentationTraining
-from harness.models.norm import commit
+from harness.models.norm import update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import SceneData
@@ -93,9 +93,9 @@ def test_first_updates_equal_plain_torch(voc2012: Dataset) -> None:
         for group in optimizer.param_groups:
             group["lr"] = rate
         optimizer.step()
-        commit([network])
+        update_running_stats([network])
         task.update(step, batch)
-        numbers = task.diagnose()
+        numbers = task.last_metrics()
         assert numbers["loss"] == pytest.approx(float(loss.detach()), rel=1e-12)
         assert numbers["learning_rate"] == pytest.approx(rate, rel=1e-12)
         classed = batch.masks != VOID
@@ -140,7 +140,7 @@ def test_it_learns(voc2012: Dataset) -> None:
     losses = []
     for step, batch in enumerate(learning.feed(0)):
         learning.update(step, batch)
-        losses.append(learning.diagnose()["loss"])
+        losses.append(learning.last_metrics()["loss"])
     learning.close()
     assert np.mean(losses[-20:]) < 0.9 * np.mean(losses[:20])
     shown = np.zeros(voc2012.classes)
@@ -171,11 +171,11 @@ def test_a_nan_loss_ends_the_training(task: SegmentationTraining) -> None:
     """Check that the training ends when it is about to report a loss that is not finite."""
     feed = task.feed(0)
     task.update(0, next(feed))
-    task.diagnose()
+    task.last_metrics()
     task.network.classifier.weight.data.fill_(torch.nan)
     task.update(1, next(feed))
     with pytest.raises(loop.Diverged, match="not finite at update 2"):
-        task.diagnose()
+        task.last_metrics()
 
 
 def test_an_update_with_other_images_is_refused(task: SegmentationTraining) -> None:
@@ -184,7 +184,7 @@ def test_an_update_with_other_images_is_refused(task: SegmentationTraining) -> N
     next(feed)
     task.update(0, next(feed))
     with pytest.raises(invariants.InvariantError, match="not the ones that this update must use"):
-        task.diagnose()
+        task.last_metrics()
 
 
 def shared(voc2012: Dataset, _folder: Path) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.evaluation.segmentation import pixel_loss
+from harness.evaluation.segmentation import pixel_cross_entropy
 
 VOID = 255
 
@@ -36,7 +36,7 @@ def test_the_loss_is_the_mean_over_pixels_with_a_class() -> None:
     for image, y, x in (mask != VOID).nonzero().tolist():
         exponentials = [math.exp(v) for v in logits[image, :, y, x].tolist()]
         values.append(-math.log(exponentials[int(mask[image, y, x])] / sum(exponentials)))
-    loss = pixel_loss(logits, mask, void=VOID, gather=alone)
+    loss = pixel_cross_entropy(logits, mask, void=VOID, gather=alone)
     assert loss.item() == pytest.approx(sum(values) / len(values), rel=1e-12)
     assert loss.item() == pytest.approx(F.cross_entropy(logits, mask.long(), ignore_index=VOID).item(), rel=1e-12)
 
@@ -47,10 +47,10 @@ def test_each_pixel_has_the_same_weight_on_several_ranks() -> None:
     logits.requires_grad_()
     counts = torch.stack([(part != VOID).sum() for part in mask.split(2)])
     assert counts[0] != counts[1]
-    whole = pixel_loss(logits, mask, void=VOID, gather=alone)
+    whole = pixel_cross_entropy(logits, mask, void=VOID, gather=alone)
     (expected,) = torch.autograd.grad(whole, logits)
     parts = [
-        pixel_loss(part, labels, void=VOID, gather=lambda x: counts.to(x.dtype))
+        pixel_cross_entropy(part, labels, void=VOID, gather=lambda x: counts.to(x.dtype))
         for part, labels in zip(logits.split(2), mask.split(2), strict=True)
     ]
     loss = torch.stack(parts).mean()
@@ -62,9 +62,9 @@ def test_void_pixels_get_no_gradient() -> None:
     """Check that void pixels get no gradient, and that the loss of a batch with only void pixels is 0."""
     logits, mask = draw()
     logits.requires_grad_()
-    pixel_loss(logits, mask, void=VOID, gather=alone).backward()
+    pixel_cross_entropy(logits, mask, void=VOID, gather=alone).backward()
     assert logits.grad is not None
     seen = logits.grad.abs().sum(1) > 0
     assert torch.equal(seen, mask != VOID)
-    nothing = pixel_loss(logits, torch.full_like(mask, VOID), void=VOID, gather=alone)
+    nothing = pixel_cross_entropy(logits, torch.full_like(mask, VOID), void=VOID, gather=alone)
     assert nothing.item() == 0

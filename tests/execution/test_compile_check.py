@@ -11,11 +11,11 @@ import torch
 from torch import Tensor
 
 from harness.execution import compile_check
-from harness.execution.compile_check import UpdateCheck, compare
+from harness.execution.compile_check import CompileCheck, compare_compiled_updates
 from harness.models.heads import MLP
-from harness.models.norm import norms
+from harness.models.norm import find_batch_norms
 from harness.training import compilation
-from harness.training.compilation import TOLERANCES
+from harness.training.compilation import ROUNDING_TOLERANCES
 from harness.training.distributed import Ranks
 from harness.training.state import State, SupervisedState, build_state
 from harness.training.step import Plan, update
@@ -26,7 +26,7 @@ CPU = torch.device("cpu")
 
 def checked(
     backend: Any, precision: Any = "float64", fault: Callable[[State], object] = lambda _: None
-) -> tuple[UpdateCheck, State]:
+) -> tuple[CompileCheck, State]:
     """Compare compiled and plain updates of a new BYOL network; return the result and the training state.
 
     `fault` is applied to the state after each compiled update.
@@ -43,7 +43,7 @@ def checked(
             fault(made)
         return loss
 
-    return compare(state, make, backend), state
+    return compare_compiled_updates(state, make, backend), state
 
 
 @pytest.mark.slow
@@ -61,8 +61,8 @@ def test_both_variants_agree() -> None:
 @pytest.mark.slow
 def test_a_compiler_with_wrong_results_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a compiler whose results are off by 1 % is detected at the first update."""
-    monkeypatch.setattr(compile_check, "UPDATES", 1)
-    monkeypatch.setattr(compilation, "BLOCKS", (MLP,))  # compiling all blocks would take 15 s
+    monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (MLP,))  # compiling all blocks would take 15 s
 
     def backend(graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
         def run(*args: Tensor) -> Any:
@@ -80,7 +80,7 @@ def views_together(state: State, _backend: object) -> None:
 
 def lose_statistics(state: State) -> None:
     """Reset the running statistics, as if the update had not changed them."""
-    for layer in (layer for network in state.networks for layer in norms(network)):
+    for layer in (layer for network in state.networks for layer in find_batch_norms(network)):
         layer.running_mean.zero_()
         layer.running_var.fill_(1)
 
@@ -96,10 +96,10 @@ def test_wrong_statistics_and_target_weights_are_detected(monkeypatch: pytest.Mo
 
     Updates that process both views together take the place of compiled updates, because no fault is due to a compiler.
     """
-    monkeypatch.setattr(compile_check, "UPDATES", 1)
+    monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
     monkeypatch.setattr(compile_check, "compile_networks", views_together)
     found, _ = checked("eager", "bfloat16", lambda state: (lose_statistics(state), move_target_twice(state)))
-    tolerance = TOLERANCES["bfloat16"]
+    tolerance = ROUNDING_TOLERANCES["bfloat16"]
     assert not found.agrees("bfloat16")
     assert [name for name, off in found.differences.items() if off > tolerance] == [
         "running statistics",
@@ -109,10 +109,10 @@ def test_wrong_statistics_and_target_weights_are_detected(monkeypatch: pytest.Mo
 
 def test_a_gradient_of_the_wrong_length_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a gradient that is a fifth too short is found, although rounding may turn it by more than that."""
-    monkeypatch.setattr(compile_check, "UPDATES", 1)
+    monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
     monkeypatch.setattr(compile_check, "compile_networks", views_together)
     found, _ = checked("eager", "float32", lambda state: [one.grad.mul_(0.8) for one in state.parameters()])
-    assert found.gradient_difference < TOLERANCES["bfloat16"]
+    assert found.gradient_difference < ROUNDING_TOLERANCES["bfloat16"]
     assert not found.agrees("bfloat16")
 
 
@@ -127,7 +127,7 @@ def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.Mo
     monkeypatch.setattr(compile_check, "compile_networks", views_together)
     if not damped:
         monkeypatch.setattr(compile_check, "damp_residuals", lambda _: None)
-        monkeypatch.setattr(compile_check, "UPDATES", 1)
+        monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
     spec, ranks = pretrain(BYOL, update=16, statistics=16), Ranks.join(16, 16)
     spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
 
@@ -136,6 +136,6 @@ def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.Mo
         views = torch.randn(2, 16, 3, 64, 64, generator=torch.Generator().manual_seed(number))
         return update(state, plan, plan.total // 2, [views.unbind()], ranks)[0]
 
-    found = compare(build_state(spec, CPU, ranks), make)
+    found = compare_compiled_updates(build_state(spec, CPU, ranks), make)
     print(found.differences)
     assert found.agrees("bfloat16") == damped

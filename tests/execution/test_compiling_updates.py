@@ -14,8 +14,8 @@ import torch
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import compile_check
-from harness.execution.compile_check import UpdateCheck, compile_where_proven
-from harness.models.resnet import Stem, recompute
+from harness.execution.compile_check import CompileCheck, compile_if_verified
+from harness.models.resnet import Stem, enable_recomputation
 from harness.planning.cost_model import read_network_costs
 from harness.planning.machines import find_machine
 from harness.planning.throughput import measured_speeds
@@ -51,9 +51,9 @@ def compiled(task: Pretraining | Supervised) -> bool:
     return any(part._compiled_call_impl is not None for part in parts)
 
 
-def checked(gradient: float, plain_s: float, compiled_s: float) -> UpdateCheck:
+def checked(gradient: float, plain_s: float, compiled_s: float) -> CompileCheck:
     """Return a comparison of compiled and plain updates that differ only in the gradient, by the given amount."""
-    return UpdateCheck(
+    return CompileCheck(
         loss_difference=0.0,
         gradient_difference=gradient,
         length_difference=0.0,
@@ -69,8 +69,8 @@ def test_the_first_run_compares_both_variants(
     task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the first run compares compiled and plain updates on noise, and stores the result for later runs."""
-    monkeypatch.setattr(compilation, "BLOCKS", (Stem,))  # test_update_check.py compiles whole networks
-    compile_where_proven(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))  # test_update_check.py compiles whole networks
+    compile_if_verified(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
     (path,) = (tmp_path / UPDATE_CHECKS_FOLDER).iterdir()
     assert json.loads(path.read_text())["found"]["gradient_difference"] < 1e-2
     assert task.state.updates == 0
@@ -81,9 +81,9 @@ def _without_compiler_on_rank_1(rank: int, runs: RunsFolder) -> tuple[list[str],
     compilation.can_compile_kernels = lambda _device: rank == 0
     compilation.compiler_warning = lambda _device: "there is no gcc" if rank == 1 else None
     # The original function need not be restored, because this process ends with the test.
-    compile_check.compare = tried = Mock(side_effect=NotImplementedError)
+    compile_check.compare_compiled_updates = tried = Mock(side_effect=NotImplementedError)
     notes: list[str] = []
-    compile_where_proven(Mock(), "a-key", runs, CPU, notes.append)
+    compile_if_verified(Mock(), "a-key", runs, CPU, notes.append)
     return notes, tried.called
 
 
@@ -94,9 +94,9 @@ def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
     )
 
 
-def _wrong_on_rank_1(rank: int) -> UpdateCheck | None:
-    with patch.object(compile_check, "compare", return_value=checked(float(rank), 2.0, 1.0)):
-        return compile_check._trial(Mock(), pytest.fail, "eager")
+def _wrong_on_rank_1(rank: int) -> CompileCheck | None:
+    with patch.object(compile_check, "compare_compiled_updates", return_value=checked(float(rank), 2.0, 1.0)):
+        return compile_check._compare_on_all_ranks(Mock(), pytest.fail, "eager")
 
 
 def test_the_worst_rank_decides() -> None:
@@ -111,7 +111,7 @@ def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining | Supervi
         raise NotImplementedError("no such kernel")
 
     notes: list[str] = []
-    compile_where_proven(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, notes.append, backend=backend)
+    compile_if_verified(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, notes.append, backend=backend)
     assert [note.startswith("updates are not compiled, because a trial failed") for note in notes] == [True]
     assert not compiled(task)
     assert not (tmp_path / UPDATE_CHECKS_FOLDER).exists()
@@ -139,9 +139,9 @@ def test_the_result_of_the_trial_applies_to_later_runs(
     """Check that later runs use the first run's comparison of compiled and plain updates, and note a wrong gradient."""
     found = checked(gradient, 2.0, compiled_s)
     for known in (lambda *_: found, None):
-        monkeypatch.setattr(compile_check, "compare", known)
+        monkeypatch.setattr(compile_check, "compare_compiled_updates", known)
         notes: list[str] = []
-        used = compile_where_proven(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, notes.append, backend="eager")
+        used = compile_if_verified(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, notes.append, backend="eager")
         assert compiled(task) == used == uses
         assert [text in note for text, note in zip(says, notes, strict=True)] == [True] * len(says)
 
@@ -153,8 +153,8 @@ def test_the_planner_uses_the_measured_speed(
     """Check that until a run has finished, plans use the speed that was measured when compilation was tested."""
     runs, machine = RunsFolder(tmp_path / "runs"), find_machine("cpu", "here")
     assert not measured_speeds(runs, machine)
-    monkeypatch.setattr(compile_check, "compare", lambda *_: checked(gradient, 2.0, 1.0))
-    compile_where_proven(task, write_spec(runs, task.spec), runs, CPU, lambda _: None, backend="eager")
+    monkeypatch.setattr(compile_check, "compare_compiled_updates", lambda *_: checked(gradient, 2.0, 1.0))
+    compile_if_verified(task, write_spec(runs, task.spec), runs, CPU, lambda _: None, backend="eager")
     (tmp_path / UPDATE_CHECKS_FOLDER / "damaged.json").write_text("{")
     (speed,) = measured_speeds(runs, machine).values()
     assert speed.tflops == pytest.approx(task.spec.work(read_network_costs(), {}).flops / task.total / update_s / 1e12)
@@ -166,14 +166,14 @@ def test_runs_that_recompute_activations_have_their_own_trial(
     """Check that compilation is tested again for a run that recomputes activations."""
     tried = []
 
-    def compare(*_given: object) -> UpdateCheck:
+    def compare(*_given: object) -> CompileCheck:
         tried.append(task)
         return checked(0.0, 1.0, 2.0)
 
-    monkeypatch.setattr(compile_check, "compare", compare)
+    monkeypatch.setattr(compile_check, "compare_compiled_updates", compare)
     for _ in range(2):
-        compile_where_proven(task, "key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail)
+        compile_if_verified(task, "key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail)
     assert len(tried) == 1
-    recompute(task.state.networks)
-    compile_where_proven(task, "key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail)
+    enable_recomputation(task.state.networks)
+    compile_if_verified(task, "key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail)
     assert len(tried) == 2

@@ -25,7 +25,7 @@ from harness.evaluation.selection import held_out
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute
-from harness.models.heads import classifier
+from harness.models.heads import build_classifier
 from harness.specs.choice import Choice
 from harness.specs.finetune import Finetune
 from harness.specs.linear import Linear
@@ -109,7 +109,7 @@ def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: Ru
 def _top1(spec: Pretrain, state: dict[str, torch.Tensor], data: Path) -> float:
     """Return a checkpoint's test accuracy on the digits dataset, computed without the harness's scorer."""
     dataset = open_dataset("digits", data)
-    network = classifier(spec.model, dataset.classes).eval()
+    network = build_classifier(spec.model, dataset.classes).eval()
     network.load_state_dict(state)
 
     def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[ViewParams]:

@@ -11,7 +11,7 @@ from harness.execution import run_observer as module
 from harness.execution.progress_file import read_progress
 from harness.execution.run_observer import RunObserver
 from harness.tracking.metric_log import MetricLog
-from harness.training.loop import Progress
+from harness.training.loop import TrainingProgress
 
 
 def free() -> None:
@@ -21,13 +21,13 @@ def free() -> None:
 def test_progress_is_written_once_a_second(tmp_path: Path) -> None:
     """Check that progress is written at most once a second, and always at the last update."""
     watched = RunObserver(tmp_path, free)
-    watched.progress(Progress(done=30, total=40, seconds=5.0, resumed_at=20))
+    watched.progress(TrainingProgress(done=30, total=40, seconds=5.0, resumed_at=20))
     seen = read_progress(tmp_path)
     assert seen is not None
     assert (seen.done, seen.total, seen.updates_per_s) == (30, 40, 2.0)
-    watched.progress(Progress(done=31, total=40, seconds=5.1, resumed_at=20))
+    watched.progress(TrainingProgress(done=31, total=40, seconds=5.1, resumed_at=20))
     assert read_progress(tmp_path) == seen, "progress must not be written twice within a second"
-    watched.progress(Progress(done=40, total=40, seconds=10.0, resumed_at=20))
+    watched.progress(TrainingProgress(done=40, total=40, seconds=10.0, resumed_at=20))
     assert (read_progress(tmp_path) or seen).done == 40
     assert [path.name for path in tmp_path.iterdir()] == ["progress.json"]
 
@@ -45,7 +45,7 @@ def test_the_cost_includes_all_attempts(tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
     first = RunObserver(tmp_path, free)
     clock[0] += 7
-    first.progress(Progress(done=1, total=2, seconds=7.0, resumed_at=0))
+    first.progress(TrainingProgress(done=1, total=2, seconds=7.0, resumed_at=0))
     assert first.first_update_s == 7
     again = RunObserver(tmp_path, free)
     clock[0] += 5
@@ -62,7 +62,7 @@ def test_time_shared_with_companions_is_divided(tmp_path: Path, monkeypatch: pyt
         watched.share(among)
     clock[0] += 9
     assert (watched.spent_s, watched.companions_s) == (6 + 8 / 2 + 9 / 3, 8 / 2 + 9 * 2 / 3)
-    watched.progress(Progress(done=1, total=2, seconds=7.0, resumed_at=0))
+    watched.progress(TrainingProgress(done=1, total=2, seconds=7.0, resumed_at=0))
     again = RunObserver(tmp_path, free)
     clock[0] += 5
     assert (again.spent_s, again.companions_s) == (13 + 5, 10)

@@ -1,24 +1,24 @@
 """Check that DeepMind's checkpoints give the outputs of its code, and that other pickles are refused."""
 
 from __future__ import annotations
-from collections import namedtuple
-from harness.interop.conventions import DEEPMIND_CONVENTIONS
-from harness.interop.deepmind_pickle import DeepMindCheckpointError
-from harness.interop.deepmind_pickle import read_deepmind_checkpoint
-from harness.interop.deepmind_pickle import rename_to_torchvision
-from harness.interop.infer_architecture import build_imported_encoder
-from harness.interop.infer_architecture import match_resnet
-from harness.models.heads import MLP
-from pathlib import Path
-from tests.support import GOLDEN_FOLDER
-from torch import Tensor
-from typing import Any
+
 import json
-import numpy as np
 import os
 import pickle
+from collections import namedtuple
+from pathlib import Path
+from typing import Any
+
+import numpy as np
 import pytest
 import torch
+from torch import Tensor
+
+from harness.interop.conventions import DEEPMIND_CONVENTIONS
+from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint, rename_to_torchvision
+from harness.interop.infer_architecture import build_imported_encoder, match_resnet
+from harness.models.heads import MLP
+from tests.support import GOLDEN_FOLDER
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"
 RELEASED = {"tiny": "basic-64-1x8-1x8-1x8-1x8", "small": "bottleneck-64-2x4-2x8-2x16-2x32"}

@@ -11,7 +11,7 @@ from torch import Tensor
 
 from harness.methods.ablations import distance_loss, pair_loss
 from harness.methods.raft import align_loss
-from harness.methods.simclr import bootstrap_loss
+from harness.methods.simclr import infonce_loss
 from harness.specs.pretraining import Objective
 from tests.support.batch_slices import slice_for_ranks
 
@@ -52,8 +52,8 @@ def test_every_setting_selects_its_own_loss() -> None:
     for name in ("layer", "batch", "none"):
         expected = distance_loss(*views, normalization=name, gather=lambda x: x)
         assert torch.equal(whole_loss(views, normalization=name), expected)
-    assert torch.equal(whole_loss(views), bootstrap_loss(*views, beta=0.0, temperature=None))
-    expected = bootstrap_loss(*views, beta=0.5, temperature=0.3)
+    assert torch.equal(whole_loss(views), infonce_loss(*views, beta=0.0, temperature=None))
+    expected = infonce_loss(*views, beta=0.5, temperature=0.3)
     assert torch.equal(whole_loss(views, **DECLARED["contrastive"]), expected)
     assert torch.equal(whole_loss(views, **DECLARED["raft"]), align_loss(*views, cross_model=-1.0))
 

@@ -1,13 +1,15 @@
 """Check the normalisations of Table 20 against their formulas in Appendix G.6 of the BYOL paper."""
 
 from __future__ import annotations
-from harness.methods.ablations import EPSILON
-from harness.methods.ablations import distance_loss
-from tests.support.batch_slices import slice_for_ranks
+
 from typing import Literal
+
 import numpy as np
 import pytest
 import torch
+
+from harness.methods.ablations import VARIANCE_EPSILON, distance_loss
+from tests.support.batch_slices import slice_for_ranks
 
 Normalization = Literal["layer", "batch", "none"]
 NORMALIZATIONS = ("layer", "batch", "none")
@@ -30,7 +32,7 @@ def paper(x: np.ndarray, normalization: str) -> np.ndarray:
         for j in range(d):
             over = x[i] if normalization == "layer" else x[:, j]
             variance = sum(v**2 for v in over) / len(over) - over.mean() ** 2
-            y[i, j] = (x[i, j] - over.mean()) / np.sqrt((variance + EPSILON) * d)
+            y[i, j] = (x[i, j] - over.mean()) / np.sqrt((variance + VARIANCE_EPSILON) * d)
     return y
 
 

@@ -1,13 +1,14 @@
 """Check the closed-form predictor against numpy's least squares."""
 
 from __future__ import annotations
-from harness.methods.optimal_predictor import least_squares_prediction
-from harness.methods.optimal_predictor import optimal_predictor
-from tests.support.batch_slices import slice_for_ranks
-from torch import Tensor
+
 import numpy as np
 import pytest
 import torch
+from torch import Tensor
+
+from harness.methods.optimal_predictor import fit_optimal_predictor, least_squares_prediction
+from tests.support.batch_slices import slice_for_ranks
 
 
 def draw(batch: int, width: int, rank: int | None = None, dtype: torch.dtype = torch.float32) -> tuple[Tensor, Tensor]:
@@ -24,7 +25,7 @@ def test_the_solution_equals_numpys(batch: int, width: int, rank: int | None) ->
     """Check the fitted predictor for large batches, small batches, and projections that vary in only 3 dimensions."""
     z, target = draw(batch, width, rank)
     expected = np.linalg.lstsq(z.double().numpy(), target.double().numpy(), rcond=1e-5)[0]
-    found = optimal_predictor(z, target)
+    found = fit_optimal_predictor(z, target)
     assert found.dtype == torch.float32
     np.testing.assert_allclose(found.numpy(), expected, rtol=0, atol=1e-5)
 
@@ -60,7 +61,7 @@ def test_the_gradient_treats_the_solution_as_a_constant() -> None:
     weights = torch.randn(32, 4, dtype=torch.float64)
     prediction = least_squares_prediction(z, target, gather=lambda x: x)
     got_z, got_target = torch.autograd.grad((prediction * weights).sum(), (z, target), allow_unused=True)
-    torch.testing.assert_close(got_z, weights @ optimal_predictor(z, target).T)
+    torch.testing.assert_close(got_z, weights @ fit_optimal_predictor(z, target).T)
     assert got_target is None
 
 

@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
 from harness.interop.conventions import use_same_padding
-from harness.models.resnet import ENCODERS, Bottleneck, Encoder, ResNet
+from harness.models.resnet import ENCODERS, Architecture, Bottleneck, ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
@@ -54,7 +54,9 @@ RENAMINGS = (
 
 @pytest.fixture(autouse=True)
 def _narrow_resnet(monkeypatch: pytest.MonkeyPatch, float64: None) -> None:
-    narrow = Encoder(block=Bottleneck, depths=tuple(SETTINGS["depths"]), channels=SETTINGS["channels"], stem="imagenet")
+    narrow = Architecture(
+        block=Bottleneck, depths=tuple(SETTINGS["depths"]), channels=SETTINGS["channels"], stem="imagenet"
+    )
     monkeypatch.setitem(ENCODERS, "narrow", narrow)
 
 
@@ -169,5 +171,5 @@ def test_linear_evaluation_follows_the_released_code(tiny: tuple[Pretrain, Linea
     for step, expected in enumerate(RELEASED["linear_loss"]):
         view, _, labels = load_batch(step)
         task.update(step, (task.encoder(view), labels))
-        assert task.diagnose()["loss"] == pytest.approx(expected, rel=0, abs=TOLERANCE)
+        assert task.last_metrics()["loss"] == pytest.approx(expected, rel=0, abs=TOLERANCE)
     assert np.max(differences(head.named_parameters(), "linear10")) < TOLERANCE

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from harness.methods.byol import regression_loss
-from harness.methods.simclr import bootstrap_loss
+from harness.methods.simclr import infonce_loss
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = np.load(GOLDEN_FOLDER / "reference_loss.npz")
@@ -53,7 +53,7 @@ def test_loss_and_gradients_equal_the_release() -> None:
     )
     p1.requires_grad_()
     p2.requires_grad_()
-    loss = bootstrap_loss(p1, p2, z1, z2, beta=0.0, temperature=None)
+    loss = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None)
     loss.backward()
     assert loss.item() == pytest.approx(float(GOLDEN["loss_value"]), abs=1e-5)
     torch.testing.assert_close(p1.grad, torch.from_numpy(GOLDEN["loss_grad_prediction_view1"]))
@@ -64,7 +64,7 @@ def test_loss_and_gradients_equal_the_release() -> None:
 def test_the_loss_equals_a_double_loop(beta: float, alpha: float) -> None:
     """Check the loss against the formula in Section 5 of the BYOL paper, including which views are negatives."""
     views = draw()
-    loss = bootstrap_loss(*views, beta=beta, temperature=alpha)
+    loss = infonce_loss(*views, beta=beta, temperature=alpha)
     assert loss.item() == pytest.approx(brute_force(views, beta, alpha), abs=1e-12)
 
 
@@ -72,8 +72,8 @@ def test_the_loss_equals_a_double_loop(beta: float, alpha: float) -> None:
 def test_byols_loss_ignores_the_length_of_vectors(seed: int, batch: int, scale: float) -> None:
     """Check that BYOL's loss does not depend on the length of vectors and is between 0 and 8."""
     p1, p2, z1, z2 = draw(batch, 3, seed)
-    loss = bootstrap_loss(p1, p2, z1, z2, beta=0.0, temperature=None).item()
-    scaled = bootstrap_loss(p1 * scale, p2, z1, z2 / scale, beta=0.0, temperature=None).item()
+    loss = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None).item()
+    scaled = infonce_loss(p1 * scale, p2, z1, z2 / scale, beta=0.0, temperature=None).item()
     assert loss == pytest.approx(scaled, abs=1e-9)
     assert -1e-9 <= loss <= 8 + 1e-9
 
@@ -81,7 +81,7 @@ def test_byols_loss_ignores_the_length_of_vectors(seed: int, batch: int, scale: 
 def test_gradcheck() -> None:
     """Check the gradients of all inputs against finite differences."""
     views = tuple(view.requires_grad_() for view in draw(4, 3))
-    assert torch.autograd.gradcheck(lambda *v: bootstrap_loss(*v, beta=0.7, temperature=0.2), views)
+    assert torch.autograd.gradcheck(lambda *v: infonce_loss(*v, beta=0.7, temperature=0.2), views)
 
 
 def test_the_loss_is_continuous_at_beta_0() -> None:
@@ -90,7 +90,7 @@ def test_the_loss_is_continuous_at_beta_0() -> None:
     for beta in (0.0, 1e-9):
         p1, p2, z1, z2 = draw()
         p1.requires_grad_()
-        bootstrap_loss(p1, p2, z1, z2, beta=beta, temperature=0.1).backward()
+        infonce_loss(p1, p2, z1, z2, beta=beta, temperature=0.1).backward()
         gradients.append(p1.grad)
     p1, _, _, z2 = draw()
     p1.requires_grad_()
@@ -109,7 +109,7 @@ def test_simclrs_loss_is_nt_xent_times_a_factor() -> None:
         others = [j for j in range(12) if j != i]
         scores = {j: math.exp(float(z[i] @ z[j]) / alpha) for j in others}
         total -= math.log(scores[(i + 6) % 12] / sum(scores.values()))
-    loss = bootstrap_loss(z1, z2, z1, z2, beta=1.0, temperature=alpha)
+    loss = infonce_loss(z1, z2, z1, z2, beta=1.0, temperature=alpha)
     assert loss.item() == pytest.approx(4 * alpha * total / 12 + 4, abs=1e-12)
 
 
@@ -118,14 +118,14 @@ def test_two_ranks_equal_one_with_the_whole_batch(simclr: bool) -> None:
     """Check that if two ranks share their negatives, the mean of their losses is the loss of the whole batch."""
     whole = [view.requires_grad_() for view in draw(6, 4)]
     p1, p2, z1, z2 = whole[2:] + whole[2:] if simclr else whole
-    expected = bootstrap_loss(p1, p2, z1, z2, beta=1.0, temperature=0.2)
+    expected = infonce_loss(p1, p2, z1, z2, beta=1.0, temperature=0.2)
     wanted = torch.autograd.grad(expected, whole, allow_unused=True)
     losses = []
     for start in (0, 3):
         part = [view[start : start + 3] for view in (p1, p2, z1, z2)]
         lookup = {id(part[2]): z1, id(part[3]): z2}
         losses.append(
-            bootstrap_loss(
+            infonce_loss(
                 *part,
                 beta=1.0,
                 temperature=0.2,
@@ -145,7 +145,7 @@ def test_loss_and_gradient_are_finite_for_zero_vectors() -> None:
     """Check that loss and gradient are finite for zero vectors, as from a collapsed network."""
     p = torch.zeros(3, 4, requires_grad=True)
     z = torch.randn(3, 4)
-    loss = bootstrap_loss(p, p, z, z, beta=1.0, temperature=0.1)
+    loss = infonce_loss(p, p, z, z, beta=1.0, temperature=0.1)
     loss.backward()
     assert loss.isfinite()
     assert p.grad is not None
@@ -159,14 +159,14 @@ def test_without_negatives_nothing_is_gathered() -> None:
         raise AssertionError
 
     p1, p2, z1, z2 = draw()
-    loss = bootstrap_loss(p1, p2, z1, z2, beta=0.0, temperature=None, gather=refuse)
+    loss = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None, gather=refuse)
     assert loss == regression_loss(p1, z2) + regression_loss(p2, z1)
 
 
 def test_negatives_without_a_temperature_are_refused() -> None:
     """Check that a loss with negatives but without a temperature raises an error."""
     with pytest.raises(ValueError, match="temperature"):
-        bootstrap_loss(*draw(), beta=1.0, temperature=None)
+        infonce_loss(*draw(), beta=1.0, temperature=None)
 
 
 def test_regression_loss_is_the_squared_distance_of_unit_vectors() -> None:

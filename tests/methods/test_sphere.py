@@ -10,8 +10,8 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from harness.methods.ablations import tangential
-from harness.methods.byol import unit
+from harness.methods.ablations import keep_tangential_gradient
+from harness.methods.byol import l2_normalize
 from harness.methods.raft import align_loss
 
 Loss = Callable[[Tensor, Tensor, Tensor, Tensor, float], Tensor]
@@ -27,18 +27,18 @@ def points(batch: int = 6, width: int = 4, seed: int = 0) -> tuple[Tensor, Tenso
 def test_the_projection_onto_the_sphere() -> None:
     """Check the projection onto the sphere, which leaves zero vectors zero."""
     x, _ = points()
-    torch.testing.assert_close(unit(x), torch.nn.functional.normalize(x))
-    assert torch.equal(unit(torch.zeros(2, 3)), torch.zeros(2, 3))
+    torch.testing.assert_close(l2_normalize(x), torch.nn.functional.normalize(x))
+    assert torch.equal(l2_normalize(torch.zeros(2, 3)), torch.zeros(2, 3))
 
 
 def test_the_tangential_gradient_equals_the_paper() -> None:
     """Check the tangential gradient against the gradient of |z - a x|^2 / a with a = stop_gradient(<z, x>)."""
-    x, z = (unit(one) for one in points())
+    x, z = (l2_normalize(one) for one in points())
     x.requires_grad_()
     a = (x * z).sum(1, keepdim=True).detach()
     (papers,) = torch.autograd.grad(((z - a * x).square() / a).sum(), x)
-    assert torch.equal(tangential(x), x)
-    (ours,) = torch.autograd.grad((z - tangential(x)).square().sum(), x)
+    assert torch.equal(keep_tangential_gradient(x), x)
+    (ours,) = torch.autograd.grad((z - keep_tangential_gradient(x)).square().sum(), x)
     (plain,) = torch.autograd.grad((z - x).square().sum(), x)
     torch.testing.assert_close(ours, papers, rtol=1e-12, atol=1e-12)
     torch.testing.assert_close((ours * x).sum(1), torch.zeros(6, dtype=torch.float64))
@@ -53,14 +53,14 @@ def test_normalised_losses_have_tangential_gradients() -> None:
     """
     x, z = points()
     x.requires_grad_()
-    (plain,) = torch.autograd.grad((unit(x) - z).square().sum(), x)
-    (projected,) = torch.autograd.grad((unit(tangential(x)) - z).square().sum(), x)
+    (plain,) = torch.autograd.grad((l2_normalize(x) - z).square().sum(), x)
+    (projected,) = torch.autograd.grad((l2_normalize(keep_tangential_gradient(x)) - z).square().sum(), x)
     torch.testing.assert_close(projected, plain, rtol=0, atol=1e-13)
 
 
 def on_the_sphere(p1: Tensor, p2: Tensor, z1: Tensor, z2: Tensor, cross_model: float) -> Tensor:
     """Return the loss of RAFT and BYOL' as runs compute it, from normalised predictions."""
-    return align_loss(tangential(p1), tangential(p2), z1, z2, cross_model=cross_model)
+    return align_loss(keep_tangential_gradient(p1), keep_tangential_gradient(p2), z1, z2, cross_model=cross_model)
 
 
 def off_the_sphere(
@@ -83,9 +83,9 @@ def trained(sign: float, cross_model: float, loss: Loss) -> tuple[Tensor, Tensor
         x1 = torch.randn(8, 5, dtype=torch.float64, generator=generator)
         x2 = x1 + 0.3 * torch.randn(8, 5, dtype=torch.float64, generator=generator)
         with torch.no_grad():
-            z1, z2 = unit(teacher(x1)), unit(teacher(x2))
+            z1, z2 = l2_normalize(teacher(x1)), l2_normalize(teacher(x2))
         optimizer.zero_grad()
-        loss(unit(encoder(x1)) @ W.T, unit(encoder(x2)) @ W.T, z1, z2, cross_model).backward()
+        loss(l2_normalize(encoder(x1)) @ W.T, l2_normalize(encoder(x2)) @ W.T, z1, z2, cross_model).backward()
         optimizer.step()
         with torch.no_grad():
             for theirs, ours in zip(teacher.parameters(), encoder.parameters(), strict=True):
@@ -93,7 +93,7 @@ def trained(sign: float, cross_model: float, loss: Loss) -> tuple[Tensor, Tensor
     return torch.cat([p.detach().flatten() for p in encoder.parameters()]), W.detach()
 
 
-@pytest.mark.parametrize("loss", [on_the_sphere, partial(off_the_sphere, project=tangential)])
+@pytest.mark.parametrize("loss", [on_the_sphere, partial(off_the_sphere, project=keep_tangential_gradient)])
 def test_raft_and_byol_prime_train_the_same_encoder(loss: Loss) -> None:
     """Check Theorem 5.1: RAFT and BYOL' train the same encoder if their predictors start with opposite signs.
 

@@ -12,8 +12,8 @@ from torch import Tensor, nn
 
 from harness.models import norm
 from harness.models.heads import MLP, pass_views
-from harness.models.norm import commit, norms, set_group, set_views
-from harness.models.resnet import Basic
+from harness.models.norm import find_batch_norms, set_process_group, set_views_per_batch, update_running_stats
+from harness.models.resnet import BasicBlock
 from tests.support.ranks import on_two_ranks
 
 VIEWS = 2
@@ -26,7 +26,7 @@ class Net(nn.Module):
 
     def __init__(self) -> None:
         super().__init__()
-        self.block = Basic(3, 8, 2, "batch")
+        self.block = BasicBlock(3, 8, 2, "batch")
         self.head = MLP(8, (6, 5), output_norm=True)
 
     def forward(self, x: Tensor) -> Tensor:
@@ -40,7 +40,7 @@ def net() -> Net:
     """Return the network, with random scales and offsets in its batch norms."""
     torch.manual_seed(0)
     made = Net().double()
-    for layer in norms(made):
+    for layer in find_batch_norms(made):
         nn.init.uniform_(layer.weight, 0.5, 1.5)
         if layer.bias is not None:
             nn.init.uniform_(layer.bias, -1, 1)
@@ -57,15 +57,15 @@ def views() -> list[Tensor]:
 def passed(net: Net, views: list[Tensor], group: dist.ProcessGroup | None = None, *, way: str, together: bool) -> Found:
     """Return outputs, gradients and running statistics after the forward and backward pass of an update."""
     made = copy.deepcopy(net)
-    set_views(made, VIEWS if together else 1)
-    set_group(made, group)
+    set_views_per_batch(made, VIEWS if together else 1)
+    set_process_group(made, group)
     if way == "compiled":  # traced by torch.compile, but executed without generated kernels
         for part in (made.block, made.head):
             part.compile(fullgraph=True, dynamic=False, backend="eager")
     leaves = [view.clone().requires_grad_() for view in views]
     outputs = pass_views(made, leaves, together=together)
     sum(output.sin().sum() for output in outputs).backward()  # type: ignore[union-attr]  # sum() gives a tensor
-    commit([made])
+    update_running_stats([made])
     buffers = [buffer for name, buffer in made.named_buffers() if "running" in name]
     gradients = [parameter.grad for parameter in made.parameters() if parameter.grad is not None]
     inputs = [leaf.grad for leaf in leaves if leaf.grad is not None]
@@ -137,5 +137,5 @@ def test_two_processes_equal_one(net: Net, views: list[Tensor], shared: list[dic
 
 def test_each_layer_needs_one_collective_per_direction(net: Net, shared: list[dict[str, Found]]) -> None:
     """Check that each layer communicates only once in the forward pass and once in the backward pass, to save time."""
-    layers = len(norms(net))
+    layers = len(find_batch_norms(net))
     assert [result["calls"] for result in shared] == [{"_gathered": layers, "_summed": layers}] * 2

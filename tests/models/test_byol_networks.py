@@ -9,18 +9,18 @@ import pytest
 import torch
 from torch import nn
 
-from harness.models.heads import Network, Target, classifier, predictor
-from harness.models.norm import BatchNorm, commit, norms
+from harness.models.heads import EncoderWithProjector, Target, build_classifier, build_predictor
+from harness.models.norm import BatchNorm, find_batch_norms, update_running_stats
 from harness.specs.pretraining import Model
 
 MODEL = Model(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
 
 
 @pytest.fixture
-def online() -> Network:
+def online() -> EncoderWithProjector:
     """Return a small online network, identical in every test."""
     torch.manual_seed(0)
-    return Network(MODEL)
+    return EncoderWithProjector(MODEL)
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def views() -> list[torch.Tensor]:
     return [torch.randn(4, 3, 16, 16) for _ in range(2)]
 
 
-def move(network: Network) -> None:
+def move(network: EncoderWithProjector) -> None:
     """Change all parameters, as an optimizer's update would."""
     with torch.no_grad():
         for p in network.parameters():
@@ -38,7 +38,7 @@ def move(network: Network) -> None:
 
 
 @pytest.mark.parametrize("mode", ["ema", "constant"])
-def test_a_target_starts_as_a_separate_copy(mode: str, online: Network, views: list[torch.Tensor]) -> None:
+def test_a_target_starts_as_a_separate_copy(mode: str, online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
     """Check that the target network starts as a copy that shares no tensors, and uses batch statistics."""
     target = Target(online, mode)
     projections = [online(view)[1] for view in views]
@@ -49,7 +49,7 @@ def test_a_target_starts_as_a_separate_copy(mode: str, online: Network, views: l
 
 
 @pytest.mark.parametrize("mode", ["ema", "constant", "stop_gradient"])
-def test_no_gradient_reaches_the_target(mode: str, online: Network, views: list[torch.Tensor]) -> None:
+def test_no_gradient_reaches_the_target(mode: str, online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
     """Check that no gradient reaches the target network, or flows through it to the online network."""
     target = Target(online, mode)
     projections = [online(view)[1] for view in views]
@@ -57,14 +57,14 @@ def test_no_gradient_reaches_the_target(mode: str, online: Network, views: list[
     assert not any(p.requires_grad for p in target.parameters())
 
 
-def test_online_target_keeps_its_gradient(online: Network, views: list[torch.Tensor]) -> None:
+def test_online_target_keeps_its_gradient(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
     """Check that SimCLR's gradient flows through both the predictions and the targets of the loss."""
     projections = [online(view)[1] for view in views]
     targets = Target(online, "online").project(views, projections)
     assert all(t is z for t, z in zip(targets, projections, strict=True))
 
 
-def test_stop_gradient_equals_a_hard_copy(online: Network, views: list[torch.Tensor]) -> None:
+def test_stop_gradient_equals_a_hard_copy(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
     """Check that copying the online network to the target after every update (tau = 0) equals a stop-gradient."""
     hard, stopped = Target(online, "ema"), Target(online, "stop_gradient")
     move(online)
@@ -74,7 +74,7 @@ def test_stop_gradient_equals_a_hard_copy(online: Network, views: list[torch.Ten
     assert all(torch.equal(a, b) for a, b in pairs)
 
 
-def test_ema_moves_parameters_by_its_formula(online: Network) -> None:
+def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> None:
     """Check that the target's parameters xi become tau xi + (1 - tau) theta, where theta are the online parameters."""
     target = Target(online, "ema")
     move(online)
@@ -90,20 +90,20 @@ def test_ema_moves_parameters_by_its_formula(online: Network) -> None:
     assert all(torch.equal(a, b) for a, b in zip(target.network.parameters(), kept, strict=True))
 
 
-def test_the_target_has_its_own_running_statistics(online: Network, views: list[torch.Tensor]) -> None:
+def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
     """Check that the target's running statistics come from its own forward passes, not from the online network."""
     target = Target(online, "ema")
     online(views[0])
-    commit([online])
+    update_running_stats([online])
     before = copy.deepcopy(list(target.buffers()))
     target.update(online, 0.5)
     assert all(torch.equal(a, b) for a, b in zip(target.buffers(), before, strict=True))
     target.project([views[0]], [])
-    commit([target])
+    update_running_stats([target])
     assert all(torch.equal(a, b) for a, b in zip(target.buffers(), online.buffers(), strict=True))
 
 
-def test_constant_target_never_moves(online: Network) -> None:
+def test_constant_target_never_moves(online: EncoderWithProjector) -> None:
     """Check that a constant target network (tau = 1 in Table 5a) keeps its initial weights."""
     target = Target(online, "constant")
     before = copy.deepcopy(target.state_dict())
@@ -113,14 +113,14 @@ def test_constant_target_never_moves(online: Network) -> None:
 
 
 @pytest.mark.parametrize("mode", ["stop_gradient", "online"])
-def test_no_second_network_is_stored_without_a_target(mode: str, online: Network) -> None:
+def test_no_second_network_is_stored_without_a_target(mode: str, online: EncoderWithProjector) -> None:
     """Check that no target network is stored if the online network's own projections are the targets of the loss."""
     target = Target(online, mode)
     target.update(online, 0.5)
     assert target.state_dict() == {}
 
 
-def test_copy_shares_the_process_group(online: Network) -> None:
+def test_copy_shares_the_process_group(online: EncoderWithProjector) -> None:
     """Check that the target network shares the online network's process group, which cannot be copied."""
 
     class Group:
@@ -128,20 +128,20 @@ def test_copy_shares_the_process_group(online: Network) -> None:
             raise TypeError
 
     group = Group()
-    for norm in norms(online):
+    for norm in find_batch_norms(online):
         norm.group = group
-    assert all(norm.group is group for norm in norms(Target(online, "ema")))
+    assert all(norm.group is group for norm in find_batch_norms(Target(online, "ema")))
 
 
 def test_predictor_maps_projections_to_projections() -> None:
     """Check that the output of the predictor has the size of a projection, and that a model may have no predictor."""
-    head = predictor(MODEL)
+    head = build_predictor(MODEL)
     assert head is not None
     assert head(torch.randn(4, 8)).shape == (4, 8)
-    assert predictor(Model(encoder="resnet_tiny", width=1, norm="batch", projector=(8,), predictor=None)) is None
+    assert build_predictor(Model(encoder="resnet_tiny", width=1, norm="batch", projector=(8,), predictor=None)) is None
 
 
-def test_network_returns_representation_and_projection(online: Network, views: list[torch.Tensor]) -> None:
+def test_network_returns_representation_and_projection(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
     """Check the shapes of representation and projection, and that all batch norms are of our own class."""
     representation, projection = online(views[0])
     assert representation.shape == (4, online.encoder.features)
@@ -153,9 +153,9 @@ def test_network_returns_representation_and_projection(online: Network, views: l
 def build(model: Model) -> nn.ModuleList:
     """Return a predictor and an online network, always created with the same seed."""
     torch.manual_seed(5)
-    head = predictor(model)
+    head = build_predictor(model)
     assert head is not None
-    return nn.ModuleList([head, Network(model)])
+    return nn.ModuleList([head, EncoderWithProjector(model)])
 
 
 @pytest.mark.parametrize("norm", ["group", "batch"])
@@ -171,11 +171,11 @@ def test_with_group_norm_images_do_not_affect_each_other(norm: str) -> None:
 
 def test_predictor_starts_as_the_identity() -> None:
     """Check that RAFT's predictor starts as the identity."""
-    head = predictor(replace(MODEL, predictor=(8,), predictor_start="identity"))
+    head = build_predictor(replace(MODEL, predictor=(8,), predictor_start="identity"))
     assert head is not None
     x = torch.randn(4, 8)
     assert torch.equal(head(x), x)
-    other = predictor(replace(MODEL, predictor=(8,)))
+    other = build_predictor(replace(MODEL, predictor=(8,)))
     assert other is not None
     assert not torch.equal(other(x), x)
 
@@ -197,9 +197,9 @@ def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
     """Check that supervised training and BYOL start with the same encoder weights if they have the same seed."""
     torch.manual_seed(3)
     model = replace(MODEL, projector=(), predictor=None, initial_scale=0.5)
-    network = classifier(model, 7)
+    network = build_classifier(model, 7)
     torch.manual_seed(3)
-    online = Network(replace(MODEL, initial_scale=0.5))
+    online = EncoderWithProjector(replace(MODEL, initial_scale=0.5))
     for (name, a), b in zip(network.encoder.state_dict().items(), online.encoder.state_dict().values(), strict=True):
         assert torch.equal(a, b), name
     x = torch.randn(4, 3, 16, 16)
@@ -211,7 +211,7 @@ def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
 def test_initial_networks_never_change() -> None:
     """Check that a seed gives the same initial networks as in earlier versions, by comparing sums of their weights."""
     torch.manual_seed(3)
-    online, head = Network(MODEL), predictor(MODEL)
+    online, head = EncoderWithProjector(MODEL), build_predictor(MODEL)
     assert head is not None
     sums = [sum(p.detach().double().abs().sum().item() for p in module.parameters()) for module in (online, head)]
     assert sums == pytest.approx([3718.569261554512, 72.23600482055917], rel=1e-6)

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.models.pixel_networks import DepthNetwork, UpProjection, up_convolution
+from harness.models.pixel_networks import DepthNetwork, UpProjection, build_up_convolution
 from harness.models.resnet import ResNet
 
 
@@ -34,7 +34,7 @@ def interleaved(x: Tensor, kernel: Tensor) -> Tensor:
 
 def test_the_up_convolution_equals_both_published_forms(float64: None) -> None:
     """Check that the up-convolution equals both forms that Laina et al. describe, the plain one and the fast one."""
-    layer = up_convolution(3, 4)
+    layer = build_up_convolution(3, 4)
     kernel = layer.weight.transpose(0, 1).flip(2, 3)
     x = torch.randn(2, 3, 5, 4)
     torch.testing.assert_close(layer(x), unpooled(x, kernel), rtol=1e-13, atol=1e-13)
@@ -55,7 +55,7 @@ def test_an_up_projection_equals_its_layers(float64: None) -> None:
 
 def test_the_scale_of_the_initial_weights() -> None:
     """Check that initial weights have the scale 1 / sqrt(fan_in), where fan_in includes all 25 weights of a kernel."""
-    weight = up_convolution(8, 64).weight
+    weight = build_up_convolution(8, 64).weight
     assert weight.shape == (8, 64, 5, 5)
     assert weight.std().item() == pytest.approx(0.8796 / (8 * 25) ** 0.5, rel=0.02)
 

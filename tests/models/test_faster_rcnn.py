@@ -9,7 +9,7 @@ from torchvision.models.detection import fasterrcnn_resnet50_fpn
 from torchvision.ops import box_iou
 
 from harness.models.faster_rcnn import FasterRCNN
-from harness.models.norm import norms
+from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 
 SIZES = (8, 16, 32)  # anchors for images of 64 pixels
@@ -96,11 +96,11 @@ def test_batch_norms_stay_in_evaluation_mode() -> None:
     net = tiny().train()
     assert net.training
     assert net.proposals.training
-    assert not any(norm.training for norm in norms(net))
+    assert not any(norm.training for norm in find_batch_norms(net))
     images, boxes, classes = sample()
     buffers = {name: buffer.clone() for name, buffer in net.named_buffers()}
     net.losses(images, [64, 40], boxes, classes)
-    assert not any(norm.seen_count.any() for norm in norms(net))
+    assert not any(norm.seen_count.any() for norm in find_batch_norms(net))
     assert all(torch.equal(buffer, buffers[name]) for name, buffer in net.named_buffers())
 
 

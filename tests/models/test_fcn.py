@@ -11,7 +11,7 @@ from torch.nn import functional as F
 
 from harness.interop.conventions import DEEPMIND_CONVENTIONS
 from harness.interop.infer_architecture import build_imported_encoder
-from harness.models.pixel_networks import FCN, dilate
+from harness.models.pixel_networks import FCN, dilate_last_stage
 from harness.models.resnet import ResNet
 
 
@@ -70,7 +70,7 @@ def test_dilated_convolutions_equal_larger_ones_with_zeros(padding: str) -> None
     )
     stage = encoder.get_submodule("layer3").eval()
     convolutions = [copy.deepcopy(stage[0].conv1).weight, copy.deepcopy(stage[0].conv2).weight]
-    dilate(stage, 2)
+    dilate_last_stage(stage, 2)
     x = torch.randn(2, 32, 8, 7, dtype=torch.float64)
     spread = []
     for weight in convolutions:

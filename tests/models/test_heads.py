@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 from harness.models.heads import MLP
-from harness.models.norm import BatchNorm, commit
+from harness.models.norm import BatchNorm, update_running_stats
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = np.load(GOLDEN_FOLDER / "reference_mlp.npz")
@@ -31,7 +31,7 @@ def test_outputs_and_statistics_equal_the_release() -> None:
         x = torch.from_numpy(GOLDEN["mlp_in"])
         trained = torch.from_numpy(GOLDEN["mlp_out_train"])
         torch.testing.assert_close(mlp(x), trained, rtol=1e-4, atol=1e-5)
-        commit([mlp])
+        update_running_stats([mlp])
         for ours, theirs in ((norm.running_mean, "mean_ema"), (norm.running_var, "var_ema")):
             average = torch.from_numpy(GOLDEN[f"mlp_state:projector.batch_norm.~.{theirs}:average"])[0]
             torch.testing.assert_close(ours, average, rtol=1e-5, atol=1e-6)

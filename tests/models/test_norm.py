@@ -9,7 +9,15 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from harness.models.norm import BatchNorm, StandardisedConv2d, commit, normalisation, norms, set_group, set_momentum
+from harness.models.norm import (
+    BatchNorm,
+    StandardisedConv2d,
+    build_norm,
+    find_batch_norms,
+    set_momentum,
+    set_process_group,
+    update_running_stats,
+)
 from tests.support.ranks import on_two_ranks
 
 
@@ -44,7 +52,7 @@ def test_batch_norm_equals_torchs(shape: tuple[int, ...], train: bool) -> None:
 
 
 def test_only_a_commit_changes_the_running_statistics() -> None:
-    """Check that running statistics change only when `commit` is called, and that pending statistics are not saved."""
+    """Check that running statistics change only when `update_running_stats` is called, and that pending statistics are not saved."""
     norm = BatchNorm(4).double()
     norm(draw(6, 4))
     assert list(norm.state_dict()) == ["weight", "bias", "running_mean", "running_var"]
@@ -53,21 +61,21 @@ def test_only_a_commit_changes_the_running_statistics() -> None:
 
 
 def test_a_commit_uses_the_mean_over_all_forward_passes() -> None:
-    """Check that `commit` updates running statistics with the mean over all forward passes since the last commit."""
+    """Check that `update_running_stats` updates running statistics with the mean over all forward passes since the last commit."""
     norm = BatchNorm(4, momentum=0.1).double()
     batches = [draw(6, 4, seed=s) for s in range(3)]
     for x in batches:
         norm(x)
-    commit([norm])
+    update_running_stats([norm])
     mean = torch.stack([x.mean(0) for x in batches]).mean(0)
     variance = torch.stack([x.var(0, correction=0) for x in batches]).mean(0)
     torch.testing.assert_close(norm.running_mean, 0.1 * mean)
     torch.testing.assert_close(norm.running_var, 0.9 + 0.1 * variance)
     once = norm.running_mean.clone()
-    commit([norm])
+    update_running_stats([norm])
     assert torch.equal(norm.running_mean, once), "a second commit must change nothing"
     norm(batches[0])
-    commit([norm])
+    update_running_stats([norm])
     torch.testing.assert_close(norm.running_mean, 0.9 * once + 0.1 * batches[0].mean(0))
 
 
@@ -75,10 +83,10 @@ def test_momentum_means_the_same_as_in_torch() -> None:
     """Check that momentum is the weight of the new value, as in torch; in Haiku, it is the weight of the old value."""
     ours, theirs = nn.Sequential(BatchNorm(4), nn.ReLU(), BatchNorm(4)).double(), nn.BatchNorm1d(4, momentum=0.03)
     set_momentum(ours, 0.03)
-    assert [norm.momentum for norm in norms(ours)] == [0.03, 0.03]
+    assert [norm.momentum for norm in find_batch_norms(ours)] == [0.03, 0.03]
     x = draw(6, 4)
     ours(x)
-    commit([ours])
+    update_running_stats([ours])
     theirs.double()(x)
     assert theirs.running_mean is not None
     torch.testing.assert_close(ours[0].running_mean, theirs.running_mean)
@@ -88,7 +96,7 @@ def test_an_evaluation_does_not_affect_the_running_statistics() -> None:
     """Check that an evaluation between updates does not affect the running statistics."""
     norm = BatchNorm(4).double().eval()
     norm(draw(6, 4))
-    commit([norm])
+    update_running_stats([norm])
     assert torch.equal(norm.running_mean, torch.zeros(4))
 
 
@@ -97,7 +105,7 @@ def test_a_second_forward_pass_does_not_change_the_first_gradient() -> None:
     norm = BatchNorm(4).double()
     first, second = draw(6, 4).requires_grad_(), draw(6, 4, seed=1).requires_grad_()
     loss = norm(first).sin().sum() + norm(second).sin().sum()
-    commit([norm])
+    update_running_stats([norm])
     loss.backward()
     alone = first.detach().clone().requires_grad_()
     BatchNorm(4).double()(alone).sin().sum().backward()
@@ -105,7 +113,7 @@ def test_a_second_forward_pass_does_not_change_the_first_gradient() -> None:
 
 
 def test_pending_statistics_keep_no_activations() -> None:
-    """Check that batch statistics that wait for `commit` do not keep activations in memory."""
+    """Check that batch statistics that wait for `update_running_stats` do not keep activations in memory."""
     norm = BatchNorm(4).double()
     norm(draw(6, 4).requires_grad_())
     assert norm.seen_count.any()
@@ -116,14 +124,14 @@ def test_half_precision_input_keeps_its_type() -> None:
     """Check that bfloat16 inputs give bfloat16 outputs and float32 statistics."""
     norm = BatchNorm(4)
     y = norm(draw(6, 4, 3, 3, dtype=torch.float32).bfloat16())
-    commit([norm])
+    update_running_stats([norm])
     assert y.dtype == torch.bfloat16
     assert norm.running_mean.dtype == torch.float32
 
 
 def test_the_output_norm_has_no_offset() -> None:
     """Check that the batch norm after SimCLR's last layer has a scale but no offset."""
-    norm = normalisation(4, "batch", offset=False).double()
+    norm = build_norm(4, "batch", offset=False).double()
     nn.init.uniform_(norm.weight, 0.5, 1.5)
     x = draw(6, 4)
     want = (x - x.mean(0)) / (x.var(0, correction=0) + 1e-5).sqrt() * norm.weight
@@ -134,7 +142,7 @@ def test_the_output_norm_has_no_offset() -> None:
 @pytest.mark.parametrize(("features", "groups"), [(64, 16), (4096, 16), (80, 4), (16, 4), (12, 1), (18, 2), (2, 1)])
 def test_the_number_of_groups(features: int, groups: int) -> None:
     """Check the number of groups: 16 in the paper's networks, fewer in narrow layers; no group has a single feature."""
-    norm = normalisation(features, "group").double()
+    norm = build_norm(features, "group").double()
     x = draw(3, features)
     parts = x.view(3, groups, -1)
     centred = parts - parts.mean(2, keepdim=True)
@@ -155,12 +163,12 @@ def test_the_gradient_of_standardised_weights() -> None:
 
 
 def test_models_without_batch_norm_accept_commits() -> None:
-    """Check that `commit` and `set_group` accept models without batch norm."""
-    net = nn.Sequential(nn.Linear(4, 8), normalisation(8, "group"))
+    """Check that `update_running_stats` and `set_process_group` accept models without batch norm."""
+    net = nn.Sequential(nn.Linear(4, 8), build_norm(8, "group"))
     net(draw(3, 4, dtype=torch.float32))
-    set_group(net, None)
-    commit([net])
-    assert norms(net) == []
+    set_process_group(net, None)
+    update_running_stats([net])
+    assert find_batch_norms(net) == []
     assert list(net[1].buffers()) == []
 
 
@@ -175,7 +183,7 @@ class Net(nn.Module):
             nn.ReLU(),
             nn.Flatten(),
             nn.Linear(64, 5),
-            normalisation(5, "batch", offset=False),
+            build_norm(5, "batch", offset=False),
         )
 
     def forward(self, x: Tensor) -> Tensor:
@@ -193,11 +201,11 @@ def _work(rank: int, net: Net, x: Tensor) -> dict[str, list]:
     # "shared" computes batch statistics over both ranks, and "apart" separately for each rank
     for name, group, across in (("shared", everyone, None), ("apart", alone, everyone)):
         copied = copy.deepcopy(net)
-        set_group(copied, group)
+        set_process_group(copied, group)
         mine = x[slice(*SHARES[rank])].clone().requires_grad_()
         y = copied(mine)
         y.sin().sum().backward()
-        commit([copied], across)
+        update_running_stats([copied], across)
         gradients = [p.grad for p in copied.parameters() if p.grad is not None]
         for g in gradients:
             dist.all_reduce(g)
@@ -219,7 +227,7 @@ def test_shared_statistics_equal_those_of_one_process(grouped: tuple[Net, Tensor
     whole = x.clone().requires_grad_()
     y = net(whole)
     y.sin().sum().backward()
-    commit([net])
+    update_running_stats([net])
     for (start, end), result in zip(SHARES, results, strict=True):
         output, gradient, gradients, buffers = result["shared"]
         torch.testing.assert_close(output, y[start:end].detach(), rtol=0, atol=1e-10)
@@ -240,7 +248,7 @@ def test_separate_groups_are_averaged_at_the_commit(grouped: tuple[Net, Tensor, 
         buffer.fill_(1.0 if name.endswith("var") else 0.0)
     for start, end in SHARES:
         single(x[start:end])
-    commit([single])
+    update_running_stats([single])
     for result in results:
         for got, want in zip(result["apart"][3], single.buffers(), strict=True):
             torch.testing.assert_close(got, want, rtol=0, atol=1e-10)

@@ -10,8 +10,8 @@ import torchvision
 from torch import nn
 
 from harness.models.norm import BatchNorm
-from harness.models.pass_cost import multiply_adds
-from harness.models.resnet import ResNet, convolution, parameter_count
+from harness.models.pass_cost import count_multiply_adds
+from harness.models.resnet import ResNet, build_convolution, count_parameters
 
 
 def adopting(encoder: str, theirs: nn.Module, norm: str = "batch") -> ResNet:
@@ -90,7 +90,7 @@ TABLE_9 = {  # millions of parameters, as printed in the paper
 @pytest.mark.parametrize(("encoder", "width"), TABLE_9)
 def test_the_numbers_of_parameters_are_those_of_the_paper(encoder: str, width: int) -> None:
     """Check the numbers of parameters in Table 9, which count the encoder without a classifier."""
-    assert round(parameter_count(encoder, width) / 1e6) == TABLE_9[encoder, width]
+    assert round(count_parameters(encoder, width) / 1e6) == TABLE_9[encoder, width]
 
 
 def test_both_norms_have_the_same_parameters_and_cost() -> None:
@@ -99,21 +99,21 @@ def test_both_norms_have_the_same_parameters_and_cost() -> None:
         batch, group = ResNet("resnet18", 2), ResNet("resnet18", 2, "group")
     shapes = [{name: p.shape for name, p in net.named_parameters()} for net in (batch, group)]
     assert shapes[0] == shapes[1]
-    assert multiply_adds(batch, (1, 3, 96, 96)) == multiply_adds(group, (1, 3, 96, 96))
+    assert count_multiply_adds(batch, (1, 3, 96, 96)) == count_multiply_adds(group, (1, 3, 96, 96))
 
 
 def test_the_costs_are_the_known_ones() -> None:
     """Check the published costs at 224 pixels: 4.09e9 multiply-adds for ResNet-50, 1.81e9 for ResNet-18."""
     shape = (1, 3, 224, 224)
     with torch.device("meta"):
-        assert multiply_adds(ResNet("resnet50"), shape) == pytest.approx(4.09e9, rel=1e-3)
-        assert multiply_adds(ResNet("resnet18"), shape) == pytest.approx(1.81e9, rel=5e-3)
+        assert count_multiply_adds(ResNet("resnet50"), shape) == pytest.approx(4.09e9, rel=1e-3)
+        assert count_multiply_adds(ResNet("resnet18"), shape) == pytest.approx(1.81e9, rel=5e-3)
 
 
 def test_costs_of_layers_that_were_counted_by_hand() -> None:
-    """Check `multiply_adds` against a count by hand, and that it does not change the network."""
+    """Check `count_multiply_adds` against a count by hand, and that it does not change the network."""
     net = nn.Sequential(nn.Conv2d(4, 6, 3, padding=1, groups=2), nn.Flatten(), nn.Linear(6 * 25, 7))
-    assert multiply_adds(net, (2, 4, 5, 5)) == 2 * (6 * 25 * 2 * 9 + 150 * 7)
+    assert count_multiply_adds(net, (2, 4, 5, 5)) == 2 * (6 * 25 * 2 * 9 + 150 * 7)
     assert net.training
     assert net[2].weight.device.type == "cpu"
 
@@ -180,7 +180,7 @@ def test_an_unknown_encoder() -> None:
 @pytest.mark.parametrize(("height", "width", "stride"), [(2, 2, 1), (1, 3, 1), (4, 4, 2), (5, 6, 2)])
 def test_a_convolution_as_a_matrix_product(height: int, width: int, stride: int) -> None:
     """Check that the faster way to train wide convolutions on small maps gives torch's outputs and gradients."""
-    layer = convolution(5, 512, 3, stride, norm="batch").double()
+    layer = build_convolution(5, 512, 3, stride, norm="batch").double()
     x = torch.randn(3, 5, height, width, dtype=torch.float64, requires_grad=True)
     ours, theirs = layer(x), nn.functional.conv2d(x, layer.weight, None, stride, 1)
     assert type(ours.grad_fn) is not type(theirs.grad_fn)

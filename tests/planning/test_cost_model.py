@@ -13,9 +13,9 @@ from harness.config.expand import expand
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth import filters
-from harness.models.faster_rcnn import POOLED, FasterRCNN
+from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
 from harness.models.heads import Classifier
-from harness.models.pass_cost import kept_bytes, multiply_adds, recomputed_bytes
+from harness.models.pass_cost import count_activation_bytes, count_multiply_adds, count_recomputation_bytes
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ENCODERS, ResNet
 from harness.planning import cost_model
@@ -61,10 +61,10 @@ def test_costs_file_matches_the_models(name: str) -> None:
     assert figure.parameters == sum(parameter.numel() for parameter in model.parameters())
     assert figure.features == model.features
     for size, count in figure.multiply_adds.items():
-        assert count == multiply_adds(model, (1, 3, size, size)), f"at {size} px"
-        assert figure.kept_bytes[size] == kept_bytes(model, (3, size, size)), f"at {size} px"
+        assert count == count_multiply_adds(model, (1, 3, size, size)), f"at {size} px"
+        assert figure.kept_bytes[size] == count_activation_bytes(model, (3, size, size)), f"at {size} px"
     largest = max(figure.kept_bytes)
-    anew = recomputed_bytes(model, (3, largest, largest)) / figure.kept_bytes[largest]
+    anew = count_recomputation_bytes(model, (3, largest, largest)) / figure.kept_bytes[largest]
     assert figure.recomputed == pytest.approx(anew, abs=0.0006)
 
 
@@ -271,10 +271,10 @@ def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
         height, width_px = (int(side) for side in size.split("x"))
         padded = [-(-side // body.stride) * body.stride for side in (height, width_px)]
         shape = padded if kind == "detection" else [height, width_px]
-        assert count == multiply_adds(seen, (1, 3, *shape)), f"at {size} px"
+        assert count == count_multiply_adds(seen, (1, 3, *shape)), f"at {size} px"
     if isinstance(model, FasterRCNN):
         channels = body.get_parameter(f"{body.stages[-1]}.0.conv1.weight").shape[1]
-        assert figure.region == multiply_adds(_Region(model), (1, channels, POOLED, POOLED))
+        assert figure.region == count_multiply_adds(_Region(model), (1, channels, ROI_POOL_SIDE, ROI_POOL_SIDE))
         assert model.eval().proposals.post_nms_top_n() == REGIONS
 
 

@@ -20,7 +20,7 @@ from harness.planning.live_view import LiveView, render_progress
 from harness.planning.plan import read_status
 from harness.planning.progress import RunSnapshot, run_title
 from harness.tracking.runs_folder import RunsFolder
-from harness.training.loop import Progress
+from harness.training.loop import TrainingProgress
 from tests.planning.test_progress import Planning, seen
 
 
@@ -65,7 +65,7 @@ def test_without_a_terminal_each_end_is_printed_once(
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
         folder = runs.attempt_folder(two_cells.members[1].subject_key)
         folder.mkdir(parents=True)
-        RunObserver(folder, lambda: None).progress(Progress(done=1, total=1, seconds=1.0, resumed_at=0))
+        RunObserver(folder, lambda: None).progress(TrainingProgress(done=1, total=1, seconds=1.0, resumed_at=0))
         write(two_cells.members[1].subject, "done")
         while not said:
             time.sleep(0.01)

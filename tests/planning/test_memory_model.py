@@ -14,8 +14,8 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from harness.config.expand import expand
 from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_path
-from harness.models.norm import set_views
-from harness.models.resnet import Convolution, ResNet, recompute
+from harness.models.norm import set_views_per_batch
+from harness.models.resnet import Convolution, ResNet, enable_recomputation
 from harness.planning.cost_model import read_network_costs
 from harness.planning.memory_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes
 from harness.specs.datasets import DATASETS
@@ -61,10 +61,10 @@ def counted(spec: Pretrain, recomputes: bool = False) -> float:
     shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
     state = fake_state(spec, Ranks.join(images, images), shapes_alone)
     if recomputes:  # both views in one batch, as in compiled updates on a GPU
-        recompute(state.networks)
+        enable_recomputation(state.networks)
         state.views_together = True
         for network in state.networks:
-            set_views(network, 2)
+            set_views_per_batch(network, 2)
     # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
     with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
         views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)

@@ -16,7 +16,7 @@ from harness.planning import progress as progress_module
 from harness.planning.plan import Plan, RunStatus
 from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, read_snapshots, run_title
 from harness.tracking.runs_folder import RunsFolder
-from harness.training.loop import Progress
+from harness.training.loop import TrainingProgress
 
 Planning = Callable[..., Plan]
 
@@ -69,7 +69,7 @@ def test_the_view_reads_the_state_of_runs_from_disk(
     plan = planned(two_cells)
     write(plan.runs[0].spec, "running")
     RunObserver(runs.attempt_folder(plan.runs[0].key), lambda: None).progress(
-        Progress(done=1, total=1, seconds=1.0, resumed_at=0)
+        TrainingProgress(done=1, total=1, seconds=1.0, resumed_at=0)
     )
     found = read_snapshots(plan, runs)
     assert [line.status for line in found] == ["interrupted", *["missing"] * 4]

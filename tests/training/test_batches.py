@@ -15,9 +15,9 @@ from torch import Tensor
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import View
 from harness.training import batches
-from harness.training.batches import Feed, StreamFeed, TrainingBatch
+from harness.training.batches import BatchFeed, TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
-from harness.training.prefetch import LookAhead
+from harness.training.prefetch import Prefetcher
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
 CPU = torch.device("cpu")
@@ -27,7 +27,7 @@ def fed(digits: Dataset, precision: str, views: int, first: int = 0) -> Training
     """Return the batch of an update, whose two halves have separate batch-norm statistics."""
     spec = pretrain(BYOL, update=16, statistics=8, precision=precision)
     two: tuple[View, ...] = (spec.data.views.first, replace(spec.data.views.second, solarize=0.9))
-    feed = Feed(spec, two[:views], digits, Ranks.join(16, 8))
+    feed = ViewFeed(spec, two[:views], digits, Ranks.join(16, 8))
     batch = next(feed.batches(first, first + 1))
     assert np.array_equal(np.sort(batch.images), np.sort(feed.expected_images(first)))
     feed.close()
@@ -121,7 +121,7 @@ def made(count: int, log: Log) -> Iterator[tuple[Tensor]]:
 
 def test_the_next_batch_is_prepared_during_an_update(log: Log) -> None:
     """Check that the next batch is prepared on a second CUDA stream, and that updates wait only for their own batch."""
-    ahead = LookAhead(made(3, log), CPU)
+    ahead = Prefetcher(made(3, log), CPU)
     for (number,) in ahead:
         log.append(f"update {int(number)}")
     order = [line for line in log if not line.startswith("on ")]
@@ -138,7 +138,7 @@ def test_the_next_batch_is_prepared_during_an_update(log: Log) -> None:
     assert ahead.stalled_ms() is None
 
 
-class Unfinished(StreamFeed[Tensor]):
+class Unfinished(BatchFeed[Tensor]):
     """Yields the number 1 for each finished batch, and 0 for each unfinished batch.
 
     With `late`, all batches that are prepared on a second CUDA stream are unfinished.
@@ -159,7 +159,7 @@ class Unfinished(StreamFeed[Tensor]):
 def test_unfinished_batches_are_found(log: Log, late: bool) -> None:
     """Check that batches are prepared in advance only if updates get them finished; otherwise, there is a warning."""
     feed, notes = Unfinished(late, log), list[str]()
-    feed.prove_look_ahead(notes.append)
+    feed.verify_prefetching(notes.append)
     log.clear()
     assert [int(batch) for batch in feed.batches(0, 3)] == [1, 1, 1]
     assert ("on side" not in log, len(notes)) == (late, int(late))
@@ -168,7 +168,7 @@ def test_unfinished_batches_are_found(log: Log, late: bool) -> None:
 def test_batches_are_prepared_one_by_one_on_a_cpu(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that batches are prepared one after another on a device without CUDA streams."""
     monkeypatch.setattr(batches, "has_streams", lambda _device: False)
-    ahead = LookAhead(made(2, log), CPU)
+    ahead = Prefetcher(made(2, log), CPU)
     for (number,) in ahead:
         log.append(f"update {int(number)}")
     assert log == ["make 0", "update 0", "make 1", "update 1"]

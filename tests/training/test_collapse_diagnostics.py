@@ -7,30 +7,30 @@ import pytest
 import torch
 
 from harness.training.collapse_diagnostics import (
-    LAST,
-    RANK_COLLAPSED,
-    STD_COLLAPSED,
+    COLLAPSED_BELOW_RANK,
+    COLLAPSED_BELOW_SPREAD,
+    LAST_REPORTS,
     alignment,
-    collapsed,
     effective_rank,
+    is_collapsed,
     mean_norm,
-    spread,
+    projection_spread,
     uniformity,
 )
 
 
 def test_evenly_distributed_directions_have_spread_1() -> None:
-    """Check that `spread` is 1 for evenly distributed vectors: exactly for unit vectors +-e_i, nearly for noise."""
+    """Check that `projection_spread` is 1 for evenly distributed vectors: exactly for unit vectors +-e_i, nearly for noise."""
     frame = torch.cat([torch.eye(16), -torch.eye(16)])
-    assert spread(3 * frame) == pytest.approx(1, abs=1e-12)
+    assert projection_spread(3 * frame) == pytest.approx(1, abs=1e-12)
     noise = torch.randn(20_000, 16, generator=torch.Generator().manual_seed(0))
-    assert spread(noise) == pytest.approx(1, abs=0.01)
+    assert projection_spread(noise) == pytest.approx(1, abs=0.01)
 
 
 def test_equal_directions_have_spread_0_and_rank_1() -> None:
     """Check that fully collapsed representations have spread 0 and effective rank 1."""
     same = torch.ones(32, 16) * torch.linspace(0.1, 5, 32)[:, None]  # different lengths, but the same direction
-    assert spread(same) == pytest.approx(0, abs=1e-6)
+    assert projection_spread(same) == pytest.approx(0, abs=1e-6)
     assert effective_rank(same) == pytest.approx(1, abs=1e-6)
 
 
@@ -84,19 +84,19 @@ def test_uniformity_at_both_ends_of_its_range() -> None:
     ("spread_of", "rank_of", "flag"),
     [
         (1.0, 10.0, False),
-        (STD_COLLAPSED * 0.99, 10.0, True),
-        (STD_COLLAPSED * 1.01, 10.0, False),
-        (1.0, RANK_COLLAPSED * 0.99, True),
-        (1.0, RANK_COLLAPSED * 1.01, False),
+        (COLLAPSED_BELOW_SPREAD * 0.99, 10.0, True),
+        (COLLAPSED_BELOW_SPREAD * 1.01, 10.0, False),
+        (1.0, COLLAPSED_BELOW_RANK * 0.99, True),
+        (1.0, COLLAPSED_BELOW_RANK * 1.01, False),
     ],
 )
 def test_a_run_collapses_if_either_number_is_too_low(spread_of: float, rank_of: float, flag: bool) -> None:
     """Check that a run counts as collapsed if its spread or its effective rank is below the threshold."""
-    assert collapsed([spread_of] * LAST, [rank_of] * LAST) is flag
+    assert is_collapsed([spread_of] * LAST_REPORTS, [rank_of] * LAST_REPORTS) is flag
 
 
 def test_only_the_last_reports_of_a_run_count() -> None:
     """Check that only the last reports of a run decide whether it has collapsed."""
-    recovered, died = [0.0] * 20 + [1.0] * LAST, [1.0] * 20 + [0.0] * LAST
-    assert not collapsed(recovered, [10.0] * len(recovered))
-    assert collapsed(died, [10.0] * len(died))
+    recovered, died = [0.0] * 20 + [1.0] * LAST_REPORTS, [1.0] * 20 + [0.0] * LAST_REPORTS
+    assert not is_collapsed(recovered, [10.0] * len(recovered))
+    assert is_collapsed(died, [10.0] * len(died))

@@ -15,7 +15,7 @@ from harness.models.heads import Classifier
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet, Stem
 from harness.training import compilation
-from harness.training.compilation import compile_encoder, compile_networks, compile_trained
+from harness.training.compilation import compile_encoder, compile_for_training, compile_networks
 from harness.training.distributed import Ranks
 from harness.training.pretraining import pretraining_task
 from harness.training.supervised import Supervised
@@ -67,7 +67,7 @@ def test_a_compiled_network_gets_the_same_gradients(make: Callable[[ResNet, int]
     torch.manual_seed(0)
     network = make(ResNet("resnet_tiny"), 3).train()
     before, view = copy.deepcopy(network), torch.randn(4, 3, 32, 32)
-    compile_trained(network, view, "float32", backend="eager")
+    compile_for_training(network, view, "float32", backend="eager")
     assert compiled(network)
     assert all(torch.equal(one, other) for one, other in zip(network.buffers(), before.buffers(), strict=True))
     for one in (network, before):
@@ -82,10 +82,10 @@ def test_a_network_that_is_compiled_wrongly_is_trained_uncompiled(
     backend: Any, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a network is trained uncompiled, with a warning, if one of its blocks cannot be compiled correctly."""
-    monkeypatch.setattr(compilation, "BLOCKS", (Stem,))
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))
     network = Classifier(ResNet("resnet_tiny"), 3).train()
     with pytest.warns(UserWarning, match=f"the network {reason}"):
-        compile_trained(network, torch.randn(4, 3, 16, 16), "float32", backend)
+        compile_for_training(network, torch.randn(4, 3, 16, 16), "float32", backend)
     assert not compiled(network)
 
 

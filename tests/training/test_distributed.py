@@ -58,7 +58,7 @@ def train(spec: Pretrain, updates: int) -> dict[str, Any]:
         everyone = ranks.gather_all(seen.projections)
         numbers += [
             float(ranks.average(loss)),
-            collapse_diagnostics.spread(everyone),
+            collapse_diagnostics.projection_spread(everyone),
             collapse_diagnostics.effective_rank(everyone),
         ]
     saved = state.state_dict()
@@ -102,7 +102,7 @@ def rank_main(rank: int, folder: Path) -> dict[str, Any]:
     ranks = Ranks.split(8)
     result["microbatch"] = ranks.plan.microbatch
     shared = folder / "shared"
-    result["file there"] = ranks.first_alone(lambda: shared.exists() or shared.touch())
+    result["file there"] = ranks.rank0_first(lambda: shared.exists() or shared.touch())
     for name, step in (("same", 5), ("other", 5 + rank)):
         try:
             ranks.agree(step)
@@ -158,4 +158,4 @@ def test_one_rank_needs_no_process_group() -> None:
     """Check that a single process needs no process group."""
     ranks = Ranks.split(9)
     ranks.agree(3)
-    assert (ranks.plan.microbatch, ranks.everyone, ranks.first_alone(lambda: "done")) == (9, None, "done")
+    assert (ranks.plan.microbatch, ranks.everyone, ranks.rank0_first(lambda: "done")) == (9, None, "done")

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 from harness.training import gradient_exchange
 from harness.training.distributed import Ranks
-from harness.training.gradient_exchange import averaging
+from harness.training.gradient_exchange import average_gradients
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import first_of, on_two_ranks
@@ -49,7 +49,7 @@ def _work(rank: int) -> dict[str, Any]:
     net[1].weight.register_post_accumulate_grad_hook(lambda _weight: order.append("last gradient"))
     loss(net, rank, 0).backward()  # this pass only accumulates gradients; the next one averages them over the ranks
     order.clear()
-    with averaging(list(net.parameters()), 2):
+    with average_gradients(list(net.parameters()), 2):
         loss(net, rank, 1).backward()
     gradients = {name: parameter.grad for name, parameter in net.named_parameters()}
     strides = all(p.grad is None or p.grad.stride() == p.stride() for p in net.parameters())

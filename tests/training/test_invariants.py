@@ -14,7 +14,7 @@ from harness.specs.pretraining import Pretrain
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch
 from harness.training.distributed import Ranks
-from harness.training.invariants import LOOK_EVERY, FirstUpdates, InvariantError, inspect, loss_range
+from harness.training.invariants import CHECK_EVERY, FirstUpdatesCheck, InvariantError, check_state, loss_range
 from harness.training.pretraining import Pretraining
 from harness.training.state import State, SupervisedState, build_state, build_supervised
 from harness.training.step import Plan, update, update_supervised
@@ -35,8 +35,8 @@ def begun(objective: dict[str, Any]) -> tuple[State, Pretrain, torch.Tensor, Ran
 
 def look(state: State | SupervisedState, spec: Pretrain, loss: torch.Tensor, ranks: Ranks) -> None:
     """Check the invariants after an update with the expected images, so only networks or loss can violate them."""
-    inspect(state, spec, ranks)
-    first = FirstUpdates(lambda _step: np.arange(8), ranks, spec)
+    check_state(state, spec, ranks)
+    first = FirstUpdatesCheck(lambda _step: np.arange(8), ranks, spec)
     first.keep(state.updates - 1, torch.arange(8), loss)
     first.look()
 
@@ -131,8 +131,8 @@ def test_images_that_are_read_twice_are_detected() -> None:
     wanted, ranks = np.array([5, 9, 2, 7]), Ranks.join(8, 8)
 
     def read(*images: int, wanted: np.ndarray = wanted) -> None:
-        first = FirstUpdates(lambda _step: wanted, ranks)
-        for step in range(LOOK_EVERY):  # the images are checked only after LOOK_EVERY updates
+        first = FirstUpdatesCheck(lambda _step: wanted, ranks)
+        for step in range(CHECK_EVERY):  # the images are checked only after LOOK_EVERY updates
             first.keep(step, torch.tensor(images), torch.tensor(0.0))
 
     read(9, 5, 7, 2)
@@ -151,13 +151,13 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
     task.update(0, first)
     task.update(1, TrainingBatch(first.groups, first.images, first.labels))
     with pytest.raises(InvariantError, match=r"update 2: .* not the ones that this update must use"):
-        task.diagnose()
+        task.last_metrics()
     task.close()
 
 
 def test_the_loss_range_of_an_own_method() -> None:
     """Check that the loss of an own method must lie in the range that its file declares, and not in BYOL's."""
-    first = FirstUpdates(lambda _step: np.arange(8), Ranks.join(8, 8), own_method_spec(EXAMPLE_METHODS["vicreg"]))
+    first = FirstUpdatesCheck(lambda _step: np.arange(8), Ranks.join(8, 8), own_method_spec(EXAMPLE_METHODS["vicreg"]))
     for step, loss in enumerate((1e6, -1.0)):
         first.keep(step, torch.arange(8), torch.tensor(loss))
     with pytest.raises(InvariantError, match="update 2: the loss is -1, but vicreg only allows 0 to inf"):

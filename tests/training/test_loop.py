@@ -34,7 +34,7 @@ class Log:
         self.stop_at = stop_at
         self.reports: dict[int, dict[str, float]] = {}
         self.resumptions: list[int] = []
-        self.seen: list[loop.Progress] = []
+        self.seen: list[loop.TrainingProgress] = []
 
     def resumed(self, step: int) -> None:
         self.resumptions.append(step)
@@ -44,7 +44,7 @@ class Log:
         assert step not in self.reports, "each step must be reported once"
         self.reports[step] = metrics
 
-    def progress(self, progress: loop.Progress) -> None:
+    def progress(self, progress: loop.TrainingProgress) -> None:
         self.seen.append(progress)
 
     def stopping(self) -> bool:
@@ -72,7 +72,7 @@ class Counting:
         assert batch == step
         self.sum += batch
 
-    def diagnose(self) -> dict[str, float]:
+    def last_metrics(self) -> dict[str, float]:
         return {"sum": float(self.sum)}
 
     def state_dict(self) -> dict[str, Any]:
@@ -84,7 +84,7 @@ class Counting:
 
 def run(task: loop.Task, folder: Path, log: Log, *, reports: int = 50, every_seconds: float = 0.0) -> None:
     """Run the training loop in this process; with `every_seconds=0` there is a checkpoint after every update."""
-    loop.run(
+    loop.train_to_end(
         loop.Training(
             task,
             checkpoints=Checkpoints(folder),
@@ -152,14 +152,14 @@ def test_a_stop_requested_while_a_checkpoint_is_written(tmp_path: Path) -> None:
             return super().save(step, state)
 
     with pytest.raises(loop.Stopped, match="update 6"):
-        list(loop.together([training(Counting(10), Interrupting(tmp_path), log, seconds=0.0)]))
+        list(loop.train_on_shared_batches([training(Counting(10), Interrupting(tmp_path), log, seconds=0.0)]))
     assert saved == [1, 2, 3, 4, 5, 6]
 
 
 def test_only_rank_0_acts_on_a_stop_request(tmp_path: Path) -> None:
     """Check that only rank 0 acts on a stop request, because ranks could otherwise stop at different updates."""
     task, second = Counting(3), Ranks(BatchPlan(update_batch=2, statistics_batch=1, world=2, rank=1))
-    loop.run(
+    loop.train_to_end(
         loop.Training(
             task,
             checkpoints=Checkpoints(tmp_path),
@@ -201,12 +201,12 @@ def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> Non
         return [training(task, folder, log) for task, folder, log in zip(tasks, folders, logs, strict=True)]
 
     with pytest.raises(Interrupted):
-        list(loop.together(both()))
+        list(loop.train_on_shared_batches(both()))
     steps = [sorted(path.name for path in folder.folder.iterdir()) for folder in folders]
     assert steps[0] == steps[1]
     assert len(steps[0]) == 2
     tasks = [Unhurried(60), Counting(60)]
-    assert list(loop.together(both())) == []
+    assert list(loop.train_on_shared_batches(both())) == []
     for task, log in zip(tasks, logs, strict=True):
         assert task.sum == sum(range(60))
         assert list(log.reports) == list(range(1, 61))
@@ -217,21 +217,21 @@ def test_trainings_at_different_updates_are_refused(tmp_path: Path) -> None:
     run(Counting(3), tmp_path / "done", Log())
     pair = [training(Counting(3), Checkpoints(tmp_path / name), Log()) for name in ("new", "done")]
     with pytest.raises(ValueError, match=r"\[0, 3\]"):
-        next(loop.together(pair))
+        next(loop.train_on_shared_batches(pair))
 
 
 def test_a_diverged_training_does_not_stop_the_others(tmp_path: Path) -> None:
     """Check that a diverged training is reported once and stops, while a training that shares its batches continues."""
 
     class Diverging(Counting):
-        def diagnose(self) -> dict[str, float]:
+        def last_metrics(self) -> dict[str, float]:
             if self.sum > 10:
                 raise loop.Diverged(5, {})
-            return super().diagnose()
+            return super().last_metrics()
 
     tasks, logs = [Diverging(20), Counting(20)], [Log(), Log()]
     pair = [training(task, Checkpoints(tmp_path / str(i)), logs[i]) for i, task in enumerate(tasks)]
-    ((which, end),) = loop.together(pair)
+    ((which, end),) = loop.train_on_shared_batches(pair)
     assert (which, end.step) == (pair[0], 5)
     assert [task.sum for task in tasks] == [15, sum(range(20))]
     assert [max(log.reports) for log in logs] == [5, 20]
@@ -241,12 +241,12 @@ def test_trainings_that_share_batches_stop_together(tmp_path: Path) -> None:
     """Check that after a request to stop, all trainings that share batches stop and save at the same update."""
 
     class Diverging(Counting):
-        def diagnose(self) -> dict[str, float]:
+        def last_metrics(self) -> dict[str, float]:
             raise loop.Diverged(1, {})
 
     tasks, logs = [Counting(20), Diverging(20), Counting(20)], [Log(stop_at=7), Log(), Log()]
     going = [training(task, Checkpoints(tmp_path / str(i)), logs[i], 1e9) for i, task in enumerate(tasks)]
-    told = loop.together(going)
+    told = loop.train_on_shared_batches(going)
     assert next(told)[0] == going[1]
     with pytest.raises(loop.Stopped, match="update 7"):
         next(told)

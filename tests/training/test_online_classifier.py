@@ -33,7 +33,7 @@ def test_the_classifier_does_not_affect_the_encoder(spec: Pretrain, digits: Data
     alone, watched = (trained(spec, digits, probe, 5) for probe in (False, True))
     for a, b in zip(alone.state.parameters(), watched.state.parameters(), strict=True):
         assert torch.equal(a, b)
-    assert "online_top1" not in alone.diagnose()
+    assert "online_top1" not in alone.last_metrics()
 
 
 @pytest.mark.slow
@@ -41,7 +41,7 @@ def test_the_classifier_learns(digits: Dataset) -> None:
     """Check that the online classifier's accuracy is far above chance (10 %) after a few updates."""
     spec = mechanism("raft", update=64, statistics=64, epochs=10)  # Adam learns faster than LARS
     spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=0.01))
-    assert trained(spec, digits, True, 2 * UPDATES).diagnose()["online_top1"] > 30
+    assert trained(spec, digits, True, 2 * UPDATES).last_metrics()["online_top1"] > 30
 
 
 def test_the_classifier_resumes_from_a_checkpoint(digits: Dataset) -> None:

@@ -18,7 +18,7 @@ from harness.models.resnet import ResNet
 from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.training.distributed import Ranks
-from harness.training.pretraining import MEASUREMENTS, Pretraining
+from harness.training.pretraining import KNN_MEASUREMENTS, Pretraining
 from tests.support.runs.recorded_run import run
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
@@ -71,7 +71,7 @@ def test_measurements_cost_less_than_one_percent(profile: str) -> None:
         work, facts = spec.work(known, {}), DATASETS[spec.data.dataset]
         encoder, forward = known.encoder(work.form)
         bank, scored = min(facts.images("train"), online_images(spec)), facts.images("valid")
-        assert MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
+        assert KNN_MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
 
 
 @pytest.mark.parametrize(("most", "bank"), [(None, 1097), (300, 300)])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from harness.training.schedules import learning_rate, peak_learning_rate, tau, tenths, total_updates
+from harness.training.schedules import peak_learning_rate, step_decay, tau, total_updates, warmup_and_decay
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = np.load(GOLDEN_FOLDER / "reference_schedules.npz")
@@ -20,7 +20,7 @@ def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: fl
     assert [total, warmup] == GOLDEN[f"sched{epochs}_total_warmup"].tolist()
     peak = peak_learning_rate(base, BATCH)
     steps = GOLDEN[f"sched{epochs}_steps"].tolist()
-    rates = [learning_rate(k, total, warmup, peak) for k in steps]
+    rates = [warmup_and_decay(k, total, warmup, peak) for k in steps]
     taus = [tau(k, total, tau_base) for k in steps]
     # the tolerances allow for rounding, because BYOL's released code computes in float32
     np.testing.assert_allclose(rates, GOLDEN[f"sched{epochs}_lr"], rtol=1e-5, atol=1e-6)
@@ -29,19 +29,19 @@ def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: fl
 
 def test_the_rate_starts_and_ends_at_0() -> None:
     """Check that the learning rate starts at 0, peaks after the warm-up and ends at 0."""
-    assert learning_rate(0, 100, 10, 2.0) == 0
-    assert learning_rate(5, 100, 10, 2.0) == pytest.approx(1.0)
-    assert learning_rate(10, 100, 10, 2.0) == pytest.approx(2.0)
-    assert learning_rate(55, 100, 10, 2.0) == pytest.approx(1.0)
-    assert learning_rate(100, 100, 10, 2.0) == pytest.approx(0.0)
-    assert learning_rate(101, 100, 10, 2.0) == pytest.approx(0.0)
+    assert warmup_and_decay(0, 100, 10, 2.0) == 0
+    assert warmup_and_decay(5, 100, 10, 2.0) == pytest.approx(1.0)
+    assert warmup_and_decay(10, 100, 10, 2.0) == pytest.approx(2.0)
+    assert warmup_and_decay(55, 100, 10, 2.0) == pytest.approx(1.0)
+    assert warmup_and_decay(100, 100, 10, 2.0) == pytest.approx(0.0)
+    assert warmup_and_decay(101, 100, 10, 2.0) == pytest.approx(0.0)
     assert tau(0, 100, 0.99) == pytest.approx(0.99)
     assert tau(100, 100, 0.99) == 1
 
 
 def test_without_a_warm_up_the_rate_starts_at_its_peak() -> None:
     """Check that a schedule without warm-up starts at its peak."""
-    assert learning_rate(0, 100, 0, 2.0) == pytest.approx(2.0)
+    assert warmup_and_decay(0, 100, 0, 2.0) == pytest.approx(2.0)
 
 
 def test_batches_continue_across_epochs() -> None:
@@ -57,8 +57,8 @@ def test_adams_rate_does_not_depend_on_the_batch_size() -> None:
 
 def test_a_rate_without_decay() -> None:
     """Check that the learning rate of the RAFT paper is constant after the warm-up."""
-    rates = [learning_rate(k, 100, 10, 2.0, "none") for k in range(100)]
-    assert rates[:10] == [learning_rate(k, 100, 10, 2.0) for k in range(10)]
+    rates = [warmup_and_decay(k, 100, 10, 2.0, "none") for k in range(100)]
+    assert rates[:10] == [warmup_and_decay(k, 100, 10, 2.0) for k in range(10)]
     assert set(rates[10:]) == {2.0}
 
 
@@ -71,8 +71,8 @@ def test_a_rate_falls_to_a_tenth_at_each_drop() -> None:
     """Check the update at which each drop of the learning rate occurs in segmentation and detection."""
     wanted = [(0, 0.1), (20_999, 0.1), (21_000, 0.01), (26_999, 0.01), (27_000, 0.001), (29_999, 0.001)]
     for update, rate in wanted:
-        assert tenths(update, 30_000, 0.1, (0.7, 0.9)) == pytest.approx(rate, rel=1e-12)
+        assert step_decay(update, 30_000, 0.1, (0.7, 0.9)) == pytest.approx(rate, rel=1e-12)
     drops = (2 / 3, 0.8)
     for update, rate in [(999_999, 1e-3), (1_000_000, 1e-4), (1_199_999, 1e-4), (1_200_000, 1e-5)]:
-        assert tenths(update, 1_500_000, 1e-3, drops) == pytest.approx(rate, rel=1e-12)
-    assert tenths(99, 100, 0.3, ()) == 0.3
+        assert step_decay(update, 1_500_000, 1e-3, drops) == pytest.approx(rate, rel=1e-12)
+    assert step_decay(99, 100, 0.3, ()) == 0.3

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from harness.training.distributed import Ranks
-from harness.training.invariants import SLACK, inspect, loss_range
+from harness.training.invariants import LOSS_RANGE_TOLERANCE, check_state, loss_range
 from harness.training.state import State, build_state
 from harness.training.step import Plan, group_loss, update
 from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
@@ -135,9 +135,9 @@ def test_every_mechanism_trains(name: str) -> None:
     losses = []
     for step in range(3):
         loss, _ = update(state, plan, step, groups(8, 8, seed=step), ranks)
-        inspect(state, spec, ranks)
+        check_state(state, spec, ranks)
         low, high = loss_range(spec)
-        assert low - SLACK <= float(loss) <= high + SLACK
+        assert low - LOSS_RANGE_TOLERANCE <= float(loss) <= high + LOSS_RANGE_TOLERANCE
         losses.append(float(loss))
     assert all(math.isfinite(loss) for loss in losses)
     for old, parameter in zip(before, state.parameters(), strict=True):

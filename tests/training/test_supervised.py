@@ -12,8 +12,8 @@ import torch.nn.functional as F
 from safetensors.torch import load_file
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.models.heads import classifier
-from harness.models.norm import SEEN, commit, norms
+from harness.models.heads import build_classifier
+from harness.models.norm import BATCH_STATISTICS, find_batch_norms, update_running_stats
 from harness.training.distributed import Ranks
 from harness.training.supervised import Supervised
 from tests.support.runs.small_pretrainings import supervised
@@ -33,7 +33,7 @@ def task(digits: Dataset) -> Iterator[Supervised]:
 def test_first_updates_equal_plain_torch(task: Supervised, digits: Dataset) -> None:
     """Check the first updates against torch's SGD and cross-entropy in a simple loop."""
     torch.manual_seed(task.spec.seed)
-    network = classifier(task.spec.model, digits.classes).double()
+    network = build_classifier(task.spec.model, digits.classes).double()
     decayed = [p for p in network.parameters() if p.ndim > 1]
     spared = [p for p in network.parameters() if p.ndim <= 1]
     groups = [{"params": decayed, "weight_decay": 1e-2}, {"params": spared, "weight_decay": 0.0}]
@@ -47,9 +47,9 @@ def test_first_updates_equal_plain_torch(task: Supervised, digits: Dataset) -> N
         for group in optimizer.param_groups:
             group["lr"] = 64 / 256 * (1 + math.cos(math.pi * step / (2 * 1297 // 64))) / 2
         optimizer.step()
-        commit([network])
+        update_running_stats([network])
         task.update(step, batch)
-        assert task.diagnose()["loss"] == pytest.approx(sum(loss.item() for loss in losses) / 2, rel=1e-12)
+        assert task.last_metrics()["loss"] == pytest.approx(sum(loss.item() for loss in losses) / 2, rel=1e-12)
     ours = task.state.network.state_dict()
     for name, value in network.state_dict().items():
         torch.testing.assert_close(ours[name], value, rtol=1e-10, atol=1e-12, msg=lambda text, name=name: name + text)
@@ -71,7 +71,7 @@ def test_logits_use_running_statistics(task: Supervised) -> None:
     (view,) = next(feed).groups[0]
     torch.testing.assert_close(task.logits(view)[:1], task.logits(view[:1]), rtol=1e-4, atol=1e-5)
     assert task.state.network.training
-    assert not any(norm.seen_count.any() for norm in norms(task.state.network))
+    assert not any(norm.seen_count.any() for norm in find_batch_norms(task.state.network))
 
 
 def test_diagnostics(task: Supervised) -> None:
@@ -79,11 +79,11 @@ def test_diagnostics(task: Supervised) -> None:
     reports = []
     for step, batch in zip(range(7), task.feed(0), strict=False):
         before = [task.state.network(view).argmax(1) for (view,) in batch.groups]
-        for norm in norms(task.state.network):
-            for name in SEEN:
+        for norm in find_batch_norms(task.state.network):
+            for name in BATCH_STATISTICS:
                 getattr(norm, name).zero_()
         task.update(step, batch)
-        reports.append(task.diagnose())
+        reports.append(task.last_metrics())
         rightly = (torch.cat(before) == batch.labels).double().mean()
         assert reports[-1]["train_top1"] == pytest.approx(100 * float(rightly))
     assert task.results() == {

@@ -61,7 +61,7 @@ def trajectory(spec: Pretrain, dataset: Dataset) -> Trajectory:
     feed = task.feed(0)
     for step in range(UPDATES):
         task.update(step, next(feed))
-        losses.append(_rounded(task.diagnose()["loss"]))
+        losses.append(_rounded(task.last_metrics()["loss"]))
     task.close()
     total = sum(float(parameter.detach().abs().sum()) for parameter in task.state.parameters())
     return {"losses": losses, "parameters": _rounded(total)}

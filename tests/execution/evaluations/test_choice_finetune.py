@@ -171,7 +171,7 @@ def plainly(here: Cell, data: Path, key: str) -> tuple[dict[str, float], list[fl
     losses = []
     for step, batch in enumerate(task.feed(0)):
         task.update(step, batch)
-        losses.append(task.diagnose()["loss"])
+        losses.append(task.last_metrics()["loss"])
     task.close()
     scorer = Scorer(dataset, best.data.image_size, ranks)
     return scorer.scores("test", 1, partial(logits, task.network.eval()))[0], losses

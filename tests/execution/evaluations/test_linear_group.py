@@ -163,7 +163,7 @@ def test_the_shared_encoder_is_compiled_once(
         compiled.append(encoder)
         return encoder
 
-    monkeypatch.setattr(evaluate, "all_ranks_compile", lambda *_: True)
+    monkeypatch.setattr(evaluate, "all_ranks_can_compile", lambda *_: True)
     monkeypatch.setattr(evaluate, "compile_encoder", compile_encoder)
     keys = [put(runs, spec) for spec in (plain, clipped)]
     assert execute(keys[0], place, keys[1:]).state == "done"

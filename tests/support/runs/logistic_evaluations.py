@@ -52,7 +52,7 @@ class Told:
         self.looks, self.stop_at = 0, stop_at
         self.notes: list[str] = []
         self.reports: dict[int, dict[str, float]] = {}
-        self.seen: list[loop.Progress] = []
+        self.seen: list[loop.TrainingProgress] = []
 
     def note(self, line: str) -> None:
         self.notes.append(line)
@@ -64,7 +64,7 @@ class Told:
         assert step not in self.reports
         self.reports[step] = metrics
 
-    def progress(self, progress: loop.Progress) -> None:
+    def progress(self, progress: loop.TrainingProgress) -> None:
         self.seen.append(progress)
 
     def stopping(self) -> bool:

@@ -28,7 +28,7 @@ class Told:
     def report(self, step: int, metrics: dict[str, float]) -> None:
         self.reports[step] = metrics
 
-    def progress(self, progress: loop.Progress) -> None:
+    def progress(self, progress: loop.TrainingProgress) -> None:
         """Do nothing."""
 
     def stopping(self) -> bool:
@@ -38,7 +38,7 @@ class Told:
 def run(task: Ranked, folder: Path) -> Told:
     """Run a task to its end with a checkpoint after every update, and return its reports."""
     told = Told()
-    loop.run(
+    loop.train_to_end(
         loop.Training(
             task,
             checkpoints=Checkpoints(folder),

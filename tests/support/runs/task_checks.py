@@ -59,7 +59,7 @@ def updated(
     for step, batch in zip(range(2), task.feed(0), strict=False):
         change(batch)
         task.update(step, batch)
-    found = {"numbers": {**task.diagnose(), **end(task)}, **task.network.state_dict()}
+    found = {"numbers": {**task.last_metrics(), **end(task)}, **task.network.state_dict()}
     task.close()
     return found
 

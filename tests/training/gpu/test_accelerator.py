@@ -18,7 +18,7 @@ from harness.config.expand import expand
 from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
-from harness.models.norm import set_views
+from harness.models.norm import set_views_per_batch
 from harness.models.resnet import ResNet
 from harness.specs.linear import Linear
 from harness.specs.pretraining import Pretrain
@@ -79,9 +79,9 @@ def trained(spec: Pretrain, device: torch.device, updates: int = 2) -> tuple[Sta
     losses = []
     for step in range(updates):
         loss, _ = update(state, plan, step, [(first[step], second[step])], ranks)
-        invariants.inspect(state, spec, ranks)
+        invariants.check_state(state, spec, ranks)
         low, high = invariants.loss_range(spec)
-        assert low - invariants.SLACK <= float(loss) <= high + invariants.SLACK
+        assert low - invariants.LOSS_RANGE_TOLERANCE <= float(loss) <= high + invariants.LOSS_RANGE_TOLERANCE
         losses.append(float(loss))
     return state, losses
 
@@ -101,7 +101,7 @@ def as_compiled(state: State) -> Iterator[None]:
     """Run the code for compiled networks uncompiled: the compiler cannot trace tensors of the simulated device."""
     state.views_together = True
     for network in state.networks:
-        set_views(network, 2)
+        set_views_per_batch(network, 2)
     with mock.patch("torch.compiler.is_compiling", return_value=True):
         yield
 

@@ -15,12 +15,12 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from harness.models.norm import BatchNorm
-from harness.models.resnet import recompute
+from harness.models.resnet import enable_recomputation
 from harness.specs.base import Precision
 from harness.specs.pretraining import Pretrain
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
-from harness.training.precision import networks_precision
+from harness.training.precision import autocast_networks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 from tests.support.ranks import on_two_ranks
@@ -161,7 +161,7 @@ class Reference:
 
     def _distance(self, one: Tensor, other: Tensor) -> Tensor:
         """Return the distance between the prediction for one view and the other view's target projection."""
-        with networks_precision(self.spec.precision, CPU):
+        with autocast_networks(self.spec.precision, CPU):
             prediction, goal = self.predictor(self.online(one)[1]), self.target(other)[1].detach()
         prediction, goal = prediction.to(one.dtype), goal.to(one.dtype)
         return (F.normalize(prediction) - F.normalize(goal)).square().sum(1).mean()
@@ -208,7 +208,7 @@ class Ours:
         state = self._state = build_state(spec, CPU, self.ranks)
         self._plan = Plan(spec, IMAGES)
         if "recomputed" in way:
-            recompute(state.networks)
+            enable_recomputation(state.networks)
         if "compiled" in way:  # the compiler traces the networks as for a GPU, but generates no kernels
             compile_networks(state, backend="eager")
         elif way == "together":
