@@ -30,11 +30,11 @@ import pyarrow
 import pyarrow.parquet as pq
 
 ROOT = Path(__file__).resolve().parents[1]
-BEYOND = ROOT / ".venv" / "bench"  # contains the package `lightly`, which is not a dependency of the project
+PEER_PACKAGES = ROOT / ".venv" / "bench"  # contains the package `lightly`, which is not a dependency of the project
 PACKAGES = ("torch", "torchvision", "pillow", "numpy", "numba", "ffcv")
-PATIENCE = 600.0  # seconds within which a data loader must become ready or finish a round
-FAREWELL = 30.0  # seconds that a data loader's process may take to end
-QUIET = 0.05  # a round is undisturbed if other processes use less than this fraction of the CPU cores
+ROUND_TIMEOUT_S = 600.0  # seconds within which a data loader must become ready or finish a round
+EXIT_TIMEOUT_S = 30.0  # seconds that a data loader's process may take to end
+MAX_OTHER_LOAD = 0.05  # a round is undisturbed if other processes use less than this fraction of the CPU cores
 
 Round = dict[str, float]  # the measurements of one round: `images`, `wall`, `cpu` and `others`
 # the rounds of each data loader, separately for `one` core and for `all` cores
@@ -43,30 +43,38 @@ Medians = dict[str, dict[str, float]]
 
 
 @dataclass(frozen=True)
-class Row:
+class LoaderDescription:
     """A data loader in the printed table: its name, and how its work differs from the work of the other loaders."""
 
     title: str
     work: str
 
 
-CROPS = {
-    "ours-crops": Row("this project", "bicubic without antialiasing; original JPEGs; NHWC"),
-    "torchvision-v1-crops": Row("torchvision v1, Pillow", "bicubic, antialiased; original JPEGs; NHWC"),
-    "torchvision-v2-crops": Row("torchvision v2, tensors", "bicubic, antialiased; original JPEGs; NCHW"),
-    "ffcv-crops": Row("FFCV", "INTER_AREA; JPEGs re-encoded at quality 90, fast DCT, decoded for each view; NHWC"),
-    "decode": Row("libjpeg-turbo alone", "only decodes each image once, which every loader must do at least"),
+CROP_LOADERS = {
+    "ours-crops": LoaderDescription("this project", "bicubic without antialiasing; original JPEGs; NHWC"),
+    "torchvision-v1-crops": LoaderDescription("torchvision v1, Pillow", "bicubic, antialiased; original JPEGs; NHWC"),
+    "torchvision-v2-crops": LoaderDescription("torchvision v2, tensors", "bicubic, antialiased; original JPEGs; NCHW"),
+    "ffcv-crops": LoaderDescription(
+        "FFCV", "INTER_AREA; JPEGs re-encoded at quality 90, fast DCT, decoded for each view; NHWC"
+    ),
+    "decode": LoaderDescription(
+        "libjpeg-turbo alone", "only decodes each image once, which every loader must do at least"
+    ),
 }
-COMPLETE = {
-    "ours": Row("this project", "bicubic without antialiasing, exact blur of 23 taps, the paper's jitter"),
-    "torchvision-v1": Row("torchvision v1, Pillow", "bicubic, antialiased; exact blur of 23 taps"),
-    "torchvision-v2": Row("torchvision v2, tensors", "bicubic, antialiased; exact blur of 23 taps"),
-    "lightly": Row("lightly", "lightly's unchanged BYOLTransform: bilinear, antialiased; Pillow's box blur"),
+FULL_VIEW_LOADERS = {
+    "ours": LoaderDescription(
+        "this project", "bicubic without antialiasing, exact blur of 23 taps, the paper's jitter"
+    ),
+    "torchvision-v1": LoaderDescription("torchvision v1, Pillow", "bicubic, antialiased; exact blur of 23 taps"),
+    "torchvision-v2": LoaderDescription("torchvision v2, tensors", "bicubic, antialiased; exact blur of 23 taps"),
+    "lightly": LoaderDescription(
+        "lightly", "lightly's unchanged BYOLTransform: bilinear, antialiased; Pillow's box blur"
+    ),
 }
 
 
 @dataclass(frozen=True)
-class Goal:
+class SpeedGoal:
     """A performance goal of the project: a ratio of two speeds, with its minimum (`least`) and the value aimed for."""
 
     claim: str
@@ -90,7 +98,7 @@ class PeerError(Exception):
     """Raised if a data loader cannot be measured; the message states the reason."""
 
 
-class Child:
+class LoaderProcess:
     """The process that runs one data loader on certain CPU cores; the process ends when its stdin is closed."""
 
     def __init__(self, name: str, cpus: set[int], sample: Path, folder: Path) -> None:
@@ -101,7 +109,7 @@ class Child:
             **os.environ,
             "OMP_NUM_THREADS": threads,
             "NUMBA_NUM_THREADS": threads,
-            "PYTHONPATH": str(BEYOND),
+            "PYTHONPATH": str(PEER_PACKAGES),
         }
         allowed = os.sched_getaffinity(0)
         os.sched_setaffinity(0, cpus)  # the child process inherits this restriction to certain CPU cores
@@ -139,18 +147,18 @@ class Child:
         assert self._process.stdin
         self._process.stdin.close()
         try:
-            self._process.wait(FAREWELL)
+            self._process.wait(EXIT_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
 
     def _answer(self) -> str:
         assert self._process.stdout
-        ready, _, _ = select.select([self._process.stdout], [], [], PATIENCE)
+        ready, _, _ = select.select([self._process.stdout], [], [], ROUND_TIMEOUT_S)
         answer = self._process.stdout.readline() if ready else ""
         if not answer:
             self.end()
-            raise PeerError(self._reason() if ready else f"no answer within {PATIENCE:.0f} seconds")
+            raise PeerError(self._reason() if ready else f"no answer within {ROUND_TIMEOUT_S:.0f} seconds")
         return answer
 
     def _reason(self) -> str:
@@ -172,23 +180,23 @@ def busy_seconds() -> float:
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
-def measure(sample: Path, rounds: int, folder: Path) -> tuple[Rounds, dict[str, str]]:
+def measure_loaders(sample: Path, rounds: int, folder: Path) -> tuple[Rounds, dict[str, str]]:
     """Return the results of all rounds, and the reason for each data loader that could not be measured."""
     allowed = os.sched_getaffinity(0)
     modes = {"one": {max(allowed)}, "all": allowed}
-    results: Rounds = {name: {mode: [] for mode in modes} for name in {**CROPS, **COMPLETE}}
+    results: Rounds = {name: {mode: [] for mode in modes} for name in {**CROP_LOADERS, **FULL_VIEW_LOADERS}}
     failures: dict[str, str] = {}
-    children: dict[tuple[str, str], Child] = {}
+    children: dict[tuple[str, str], LoaderProcess] = {}
     try:
         for name in results:
             for mode, cpus in modes.items():
-                say(f"starting {name} on {len(cpus)} of {len(allowed)} cores")
+                print_progress(f"starting {name} on {len(cpus)} of {len(allowed)} cores")
                 try:
-                    children[name, mode] = Child(name, cpus, sample, folder / f"{name}-{mode}")
+                    children[name, mode] = LoaderProcess(name, cpus, sample, folder / f"{name}-{mode}")
                 except PeerError as error:
                     failures[name] = str(error)
         for number in range(rounds):
-            say(f"round {number + 1} of {rounds}")
+            print_progress(f"round {number + 1} of {rounds}")
             for (name, mode), child in list(children.items()):
                 try:
                     results[name][mode].append(child.round())
@@ -201,7 +209,7 @@ def measure(sample: Path, rounds: int, folder: Path) -> tuple[Rounds, dict[str, 
     return results, failures
 
 
-def figures(results: Rounds, cores: int) -> Medians:
+def median_speeds(results: Rounds, cores: int) -> Medians:
     """Return the medians of the rounds: images per CPU second (`one_cpu`, `all_cpu`) and per second of wall time.
 
     The speed per second of wall time is computed from undisturbed rounds only, unless all rounds were disturbed. A
@@ -211,7 +219,7 @@ def figures(results: Rounds, cores: int) -> Medians:
     for name, modes in results.items():
         figures = medians[name] = {}
         for mode, rounds in modes.items():
-            quiet = [each for each in rounds if each["others"] < QUIET * cores]
+            quiet = [each for each in rounds if each["others"] < MAX_OTHER_LOAD * cores]
             for clock, chosen in (("cpu", rounds), ("wall", quiet or rounds)):
                 if chosen:
                     figures[f"{mode}_{clock}"] = median(each["images"] / each[clock] for each in chosen)
@@ -219,7 +227,7 @@ def figures(results: Rounds, cores: int) -> Medians:
     return medians
 
 
-def goals(medians: Medians, cores: int) -> list[Goal]:
+def speed_goals(medians: Medians, cores: int) -> list[SpeedGoal]:
     """Return the project's performance goals; a goal has no ratio if one of its two loaders could not be measured."""
 
     def ratio(name: str, other: str, figure: str = "one_cpu", beneath: str = "one_cpu") -> float | None:
@@ -232,29 +240,31 @@ def goals(medians: Medians, cores: int) -> list[Goal]:
 
     least, aim = 0.9 * cores, float(cores)
     return [
-        Goal(
+        SpeedGoal(
             "crops on one core, speed relative to torchvision v2", ratio("ours-crops", "torchvision-v2-crops"), 1.2, 1.5
         ),
-        Goal("crops on one core, speed relative to decoding alone", ratio("ours-crops", "decode"), 0.6, 0.75),
-        Goal("complete views on one core, speed relative to lightly", ratio("ours", "lightly"), 2.0, 2.5),
-        Goal(f"crops on {cores} cores, speed relative to one core", scaling("ours-crops"), least, aim),
-        Goal(f"complete views on {cores} cores, speed relative to one core", scaling("ours"), least, aim),
+        SpeedGoal("crops on one core, speed relative to decoding alone", ratio("ours-crops", "decode"), 0.6, 0.75),
+        SpeedGoal("complete views on one core, speed relative to lightly", ratio("ours", "lightly"), 2.0, 2.5),
+        SpeedGoal(f"crops on {cores} cores, speed relative to one core", scaling("ours-crops"), least, aim),
+        SpeedGoal(f"complete views on {cores} cores, speed relative to one core", scaling("ours"), least, aim),
     ]
 
 
-def table(title: str, rows: dict[str, Row], medians: Medians, cores: int) -> list[str]:
+def format_table(title: str, rows: dict[str, LoaderDescription], medians: Medians, cores: int) -> list[str]:
     """Return the lines of a table; the columns `ours` show how many times as fast this project's loader is."""
     own = medians[next(iter(rows))]
     lines = ["", title, f"{'':25}{'one core':>10}{'ours':>8}{f'{cores} cores':>10}{'ours':>8}   work"]
     for name, row in rows.items():
         its = medians[name]
-        one = cells(its.get("one_cpu"), own.get("one_cpu"), disturbed=False)
-        several = cells(its.get("all_wall"), own.get("all_wall") if own["all_quiet"] else None, not its["all_quiet"])
+        one = format_speed(its.get("one_cpu"), own.get("one_cpu"), disturbed=False)
+        several = format_speed(
+            its.get("all_wall"), own.get("all_wall") if own["all_quiet"] else None, not its["all_quiet"]
+        )
         lines.append(f"{row.title:25}{one}{several}   {row.work}")
     return lines
 
 
-def cells(its: float | None, own: float | None, disturbed: bool) -> str:
+def format_speed(its: float | None, own: float | None, disturbed: bool) -> str:
     """Return the speed of a data loader as text, and how many times as fast our loader is.
 
     The ratio is left out if the measurement was disturbed.
@@ -263,13 +273,13 @@ def cells(its: float | None, own: float | None, disturbed: bool) -> str:
     return f"{f'{its:.0f}' if its else '-':>9}{'~' if its and disturbed else ' '}{ratio:>8}"
 
 
-def machine() -> dict[str, Any]:
+def describe_machine() -> dict[str, Any]:
     """Return the CPU, memory, operating system and package versions with which the results were measured."""
     models = [
         line.split(":")[1].strip() for line in Path("/proc/cpuinfo").read_text().splitlines() if "model name" in line
     ]
-    versions = {package: installed(package) for package in PACKAGES}
-    lightly = next(BEYOND.glob("lightly-*.dist-info"), None)
+    versions = {package: installed_version(package) for package in PACKAGES}
+    lightly = next(PEER_PACKAGES.glob("lightly-*.dist-info"), None)
     versions["lightly"] = lightly.name.split("-")[1].removesuffix(".dist") if lightly else None
     return {
         "cpu": models[0] if models else platform.machine(),
@@ -281,7 +291,7 @@ def machine() -> dict[str, Any]:
     }
 
 
-def installed(package: str) -> str | None:
+def installed_version(package: str) -> str | None:
     """Return the version of a package, or None if it is not installed."""
     try:
         return version(package)
@@ -289,7 +299,7 @@ def installed(package: str) -> str | None:
         return None
 
 
-def say(text: str) -> None:
+def print_progress(text: str) -> None:
     """Print progress to stderr."""
     print(text, file=sys.stderr, flush=True)
 
@@ -309,11 +319,11 @@ def main() -> int:
     if "image" not in columns:
         parser.error(f"{arguments.sample} has no column `image` of {{bytes, path}}")
     with tempfile.TemporaryDirectory(prefix="bench-loader-") as folder:
-        results, failures = measure(arguments.sample.resolve(), arguments.rounds, Path(folder))
-    facts = machine()
-    medians = figures(results, facts["cores"])
-    judged = goals(medians, facts["cores"])
-    print("\n".join(report(medians, failures, judged, facts, arguments.rounds)))
+        results, failures = measure_loaders(arguments.sample.resolve(), arguments.rounds, Path(folder))
+    facts = describe_machine()
+    medians = median_speeds(results, facts["cores"])
+    judged = speed_goals(medians, facts["cores"])
+    print("\n".join(format_report(medians, failures, judged, facts, arguments.rounds)))
     if arguments.json:
         content = {
             "command": shlex.join(sys.argv),
@@ -327,8 +337,8 @@ def main() -> int:
     return int(arguments.strict and not all(goal.met() for goal in judged))
 
 
-def report(
-    medians: Medians, failures: dict[str, str], judged: list[Goal], facts: dict[str, Any], rounds: int
+def format_report(
+    medians: Medians, failures: dict[str, str], judged: list[SpeedGoal], facts: dict[str, Any], rounds: int
 ) -> list[str]:
     """Return the lines of the printed report."""
     cores = facts["cores"]
@@ -338,8 +348,8 @@ def report(
         f"{facts['cpu']}, {cores} cores; medians of {rounds} rounds, taken in turn; batches of 64",
         "one core: images per CPU second; all cores: images per second of wall time",
         f"on all cores {quiet:.0f} of {rounds * len(measured)} rounds were undisturbed; ~ marks disturbed results",
-        *table("Decode, two crops of 224 pixels, flip: uint8", CROPS, medians, cores),
-        *table("Decode, both views of Table 6, normalised: float32 NCHW", COMPLETE, medians, cores),
+        *format_table("Decode, two crops of 224 pixels, flip: uint8", CROP_LOADERS, medians, cores),
+        *format_table("Decode, both views of Table 6, normalised: float32 NCHW", FULL_VIEW_LOADERS, medians, cores),
         *(f"not measured: {name}: {why}" for name, why in failures.items()),
         "",
         *(goal.verdict() for goal in judged),

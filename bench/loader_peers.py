@@ -48,26 +48,26 @@ BATCH = 64
 SIZE = 224
 BLUR_TAPS = 23
 # number of batches for each core: 256 images, enough to read the 250 images of the usual sample once
-BATCHES_A_PASS = 4
-SECONDS = 2.0  # a round of measurements takes at least this many seconds
+BATCHES_PER_CORE = 4
+MIN_ROUND_S = 2.0  # a round of measurements takes at least this many seconds
 # constants of turbojpeg.h: RGB pixels, and the exact DCT, which Pillow and torchvision use too
 TJPF_RGB, TJFLAG_ACCURATEDCT = 0, 4096
 
 Views = Sequence[Any]  # a batch: the first views of all images, followed by their second views
-TABLE_6 = tuple(
+TABLE_6_VIEWS = tuple(
     View(**{name: tuple(value) if isinstance(value, list) else value for name, value in column.items()})
     for column in yaml.safe_load((ROOT / "experiments" / "views" / "byol.yaml").read_text()).values()
 )
 
 
-class System(Protocol):
+class MeasuredLoader(Protocol):
     """A data loader to be measured, which yields batches with two views of each image."""
 
     def batches(self, order: NDArray[np.int64]) -> Iterator[Views]:
         """Yield the two views of every image in `order` once, in batches of 64 images."""
 
 
-class Ours:
+class HarnessLoader:
     """This project's data loader: it reads the original JPEGs from a .beton file and computes the views on the CPU."""
 
     def __init__(self, files: list[bytes], folder: Path, cores: int, complete: bool) -> None:
@@ -96,11 +96,11 @@ class Ours:
         epoch = np.asarray(offset) // self._images
         return tuple(
             draw_view_params(view, seed=0, epoch=epoch, index=index, view_number=number, height=height, width=width)
-            for number, view in enumerate(TABLE_6)
+            for number, view in enumerate(TABLE_6_VIEWS)
         )
 
 
-class Floor:
+class DecodeOnlyLoader:
     """Decodes JPEGs with libjpeg-turbo and does nothing else; each thread decodes into a single buffer."""
 
     def __init__(self, files: list[bytes], cores: int) -> None:
@@ -130,7 +130,7 @@ class Floor:
         return part
 
 
-class Peer:
+class TorchLoader:
     """Runs a transform of single images in torch's DataLoader, with one worker process for each core.
 
     If there is only one core, the transform runs in the main process.
@@ -140,7 +140,7 @@ class Peer:
         self._order: list[int] = []
         workers = cores if cores > 1 else 0
         self._loader = DataLoader(
-            Sample(samples, transform),
+            InMemoryFiles(samples, transform),
             BATCH,
             sampler=self._order,
             num_workers=workers,
@@ -153,7 +153,7 @@ class Peer:
         yield from self._loader
 
 
-class Sample(Dataset):
+class InMemoryFiles(Dataset):
     """A dataset that keeps image files in memory and applies a transform to each file."""
 
     def __init__(self, samples: Sequence[Any], transform: Callable[[Any], Any]) -> None:
@@ -180,12 +180,12 @@ class TwoViews:
         return [view(image) for view in self.views]
 
 
-def pil(file: bytes) -> Image.Image:
+def decode_with_pillow(file: bytes) -> Image.Image:
     """Return the image in a file, decoded by Pillow."""
     return Image.open(io.BytesIO(file)).convert("RGB")
 
 
-def tensor(file: Tensor) -> Tensor:
+def decode_with_torchvision(file: Tensor) -> Tensor:
     """Return the image in a file, decoded by torchvision."""
     return decode_jpeg(file, mode=ImageReadMode.RGB)
 
@@ -198,7 +198,7 @@ def crop_and_flip(library: Any, view: View, **options: Any) -> list[Any]:
     return [crop, library.RandomHorizontalFlip(view.flip)]
 
 
-def table_6(library: Any, view: View, **options: Any) -> list[Any]:
+def table_6_transforms(library: Any, view: View, **options: Any) -> list[Any]:
     """Return torchvision's operations for one of the two views in Table 6, with a blur of 23 x 23 pixels."""
     jitter = library.ColorJitter(view.brightness, view.contrast, view.saturation, view.hue)
     return [
@@ -210,39 +210,39 @@ def table_6(library: Any, view: View, **options: Any) -> list[Any]:
     ]
 
 
-def torchvision_v1(files: list[bytes], cores: int, complete: bool) -> Peer:
+def torchvision_v1(files: list[bytes], cores: int, complete: bool) -> TorchLoader:
     """Return a loader with Pillow images and version 1 of torchvision's transforms."""
     if complete:
         end = [v1.ToTensor(), v1.Normalize(IMAGENET_MEAN, IMAGENET_STD)]
-        views = [v1.Compose([*table_6(v1, view), *end]) for view in TABLE_6]
+        views = [v1.Compose([*table_6_transforms(v1, view), *end]) for view in TABLE_6_VIEWS]
     else:
-        views = [v1.Compose([*crop_and_flip(v1, view), np.asarray]) for view in TABLE_6]
-    return Peer(files, TwoViews(pil, *views), cores)
+        views = [v1.Compose([*crop_and_flip(v1, view), np.asarray]) for view in TABLE_6_VIEWS]
+    return TorchLoader(files, TwoViews(decode_with_pillow, *views), cores)
 
 
-def torchvision_v2(files: list[bytes], cores: int, complete: bool) -> Peer:
+def torchvision_v2(files: list[bytes], cores: int, complete: bool) -> TorchLoader:
     """Return a loader that applies version 2 of torchvision's transforms to uint8 tensors, their fastest input.
 
     The cropped images keep the memory layout NCHW.
     """
     if complete:
         end = [v2.ToDtype(torch.float32, scale=True), v2.Normalize(IMAGENET_MEAN, IMAGENET_STD)]
-        views = [v2.Compose([*table_6(v2, view, antialias=True), *end]) for view in TABLE_6]
+        views = [v2.Compose([*table_6_transforms(v2, view, antialias=True), *end]) for view in TABLE_6_VIEWS]
     else:
-        views = [v2.Compose(crop_and_flip(v2, view, antialias=True)) for view in TABLE_6]
+        views = [v2.Compose(crop_and_flip(v2, view, antialias=True)) for view in TABLE_6_VIEWS]
     samples = [torch.frombuffer(bytearray(file), dtype=torch.uint8) for file in files]
-    return Peer(samples, TwoViews(tensor, *views), cores)
+    return TorchLoader(samples, TwoViews(decode_with_torchvision, *views), cores)
 
 
-def lightly(files: list[bytes], cores: int) -> Peer:
+def lightly(files: list[bytes], cores: int) -> TorchLoader:
     """Return a loader with lightly's own transform, whose default settings are the numbers of Table 6."""
     from lightly.transforms import BYOLTransform  # noqa: PLC0415 - not a dependency of the project
 
     transform = BYOLTransform()
-    return Peer(files, lambda file: transform(pil(file)), cores)
+    return TorchLoader(files, lambda file: transform(decode_with_pillow(file)), cores)
 
 
-class Ffcv:
+class FfcvLoader:
     """FFCV with its default settings, which compress JPEGs again at quality 90 and decode them once for each view."""
 
     def __init__(self, files: list[bytes], folder: Path, cores: int) -> None:
@@ -255,7 +255,7 @@ class Ffcv:
         from ffcv.writer import DatasetWriter  # noqa: PLC0415
 
         beton = str(folder / "ffcv.beton")
-        images = Sample(files, lambda file: (np.asarray(pil(file)),))
+        images = InMemoryFiles(files, lambda file: (np.asarray(decode_with_pillow(file)),))
         DatasetWriter(beton, {"image": RGBImageField("jpg")}, num_workers=1).from_indexed_dataset(images)
         pipelines = {
             f"view{number}": PipelineSpec(
@@ -263,7 +263,7 @@ class Ffcv:
                 RandomResizedCropRGBImageDecoder((SIZE, SIZE), view.crop_area, ASPECT_RATIO_RANGE),
                 [RandomHorizontalFlip(view.flip), ToTensor()],
             )
-            for number, view in enumerate(TABLE_6)
+            for number, view in enumerate(TABLE_6_VIEWS)
         }
         self._loader = Reader(beton, BATCH, cores, order=OrderOption.SEQUENTIAL, pipelines={**pipelines, "image": None})
 
@@ -273,20 +273,20 @@ class Ffcv:
         yield from self._loader
 
 
-SYSTEMS: dict[str, Callable[[list[bytes], Path, int], System]] = {
-    "decode": lambda files, _, cores: Floor(files, cores),
-    "ours-crops": lambda files, folder, cores: Ours(files, folder, cores, complete=False),
+LOADERS: dict[str, Callable[[list[bytes], Path, int], MeasuredLoader]] = {
+    "decode": lambda files, _, cores: DecodeOnlyLoader(files, cores),
+    "ours-crops": lambda files, folder, cores: HarnessLoader(files, folder, cores, complete=False),
     "torchvision-v1-crops": lambda files, _, cores: torchvision_v1(files, cores, complete=False),
     "torchvision-v2-crops": lambda files, _, cores: torchvision_v2(files, cores, complete=False),
-    "ffcv-crops": Ffcv,
-    "ours": lambda files, folder, cores: Ours(files, folder, cores, complete=True),
+    "ffcv-crops": FfcvLoader,
+    "ours": lambda files, folder, cores: HarnessLoader(files, folder, cores, complete=True),
     "torchvision-v1": lambda files, _, cores: torchvision_v1(files, cores, complete=True),
     "torchvision-v2": lambda files, _, cores: torchvision_v2(files, cores, complete=True),
     "lightly": lambda files, _, cores: lightly(files, cores),
 }
 
 
-def measure(system: System, order: NDArray[np.int64]) -> dict[str, float]:
+def measure_round(system: MeasuredLoader, order: NDArray[np.int64]) -> dict[str, float]:
     """Measure the wall time and CPU time that a data loader needs to deliver the images in `order`."""
     wall, cpu = time.perf_counter(), cpu_seconds()
     images = sum(len(pair[0]) for pair in system.batches(order))
@@ -304,7 +304,7 @@ def cpu_seconds() -> float:
     return time.process_time() + ticks / os.sysconf("SC_CLK_TCK")
 
 
-def check(pair: Views, crops_only: bool) -> None:
+def check_views(pair: Views, crops_only: bool) -> None:
     """Raise an error if a data loader does not deliver two views with the expected shape and type."""
     forms = [(tuple(view.shape), view.dtype) for view in pair]
     shapes = [(BATCH, SIZE, SIZE, 3), (BATCH, 3, SIZE, SIZE)] if crops_only else [(BATCH, 3, SIZE, SIZE)]
@@ -321,15 +321,15 @@ def main() -> None:
     cores = len(os.sched_getaffinity(0))
     torch.set_num_threads(cores)
     files = [image["bytes"] for image in pq.read_table(sample, columns=["image"])["image"].to_pylist()]
-    once = np.random.default_rng(0).permutation(BATCHES_A_PASS * BATCH * cores) % len(files)
-    system = SYSTEMS[name](files, folder, cores)
+    once = np.random.default_rng(0).permutation(BATCHES_PER_CORE * BATCH * cores) % len(files)
+    system = LOADERS[name](files, folder, cores)
     for pair in system.batches(once):  # these batches are not measured: they compile functions and fill caches
         if name != "decode":
-            check(pair, name.endswith("-crops"))
-    passes = math.ceil(SECONDS / measure(system, once)["wall"])
+            check_views(pair, name.endswith("-crops"))
+    passes = math.ceil(MIN_ROUND_S / measure_round(system, once)["wall"])
     print("ready", file=replies)
     for _ in sys.stdin:
-        print(json.dumps(measure(system, np.tile(once, passes))), file=replies)
+        print(json.dumps(measure_round(system, np.tile(once, passes))), file=replies)
 
 
 if __name__ == "__main__":

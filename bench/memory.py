@@ -16,7 +16,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import numpy as np
-from loader_peers import TABLE_6
+from loader_peers import TABLE_6_VIEWS
 from PIL import Image
 
 from harness.data.augmentation.augment import make_views
@@ -28,19 +28,19 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
 BATCH, SIZE = 64, 32
 # the number of different images; the dataset contains each of them many times
-DIFFERENT = 1000
+DISTINCT_IMAGES = 1000
 # the shortest and the longest allowed side of an image in pixels
-SIDES = (40, 60)
+SIDE_RANGE_PX = (40, 60)
 # the percentage by which the peak memory may grow after the first epoch
-LIMIT = 5.0
+MAX_GROWTH_PERCENT = 5.0
 
 
-def generate(beton: Path, images: int) -> None:
+def write_dataset(beton: Path, images: int) -> None:
     """Write a dataset of small JPEGs that resemble photographs, have different sizes, and take about 1 KB each."""
     random = np.random.default_rng(0)
     files = []
-    for _ in range(min(DIFFERENT, images)):
-        height, width = random.integers(SIDES[0], SIDES[1] + 1, 2).tolist()
+    for _ in range(min(DISTINCT_IMAGES, images)):
+        height, width = random.integers(SIDE_RANGE_PX[0], SIDE_RANGE_PX[1] + 1, 2).tolist()
         coarse = Image.fromarray(random.integers(0, 256, (6, 6, 3), dtype=np.uint8))
         out = io.BytesIO()
         coarse.resize((width, height), Image.Resampling.BICUBIC).save(out, "JPEG", quality=80)
@@ -54,26 +54,26 @@ def generate(beton: Path, images: int) -> None:
     write_beton(beton, "jpeg", samples(), images)
 
 
-def read(beton: Path, images: int, epochs: int, threads: int) -> list[int]:
+def measure_epoch_peaks(beton: Path, images: int, epochs: int, threads: int) -> list[int]:
     """Prepare both views of every image in every epoch; return this process's peak memory in each epoch, in bytes."""
     peaks = []
     with Loader(beton, BATCH, SIZE, threads=threads) as loader:
-        iterate(loader, np.arange(BATCH), epochs, threads)  # compiles the functions before memory is measured
+        read_epoch(loader, np.arange(BATCH), epochs, threads)  # compiles the functions before memory is measured
         for epoch in range(epochs):
-            forget_peak()
-            iterate(loader, epoch_permutation(images, 0, epoch), epoch, threads)
-            peaks.append(peak())
+            reset_peak_memory()
+            read_epoch(loader, epoch_permutation(images, 0, epoch), epoch, threads)
+            peaks.append(peak_memory_bytes())
     return peaks
 
 
-def iterate(loader: Loader, order: np.ndarray, epoch: int, threads: int) -> None:
+def read_epoch(loader: Loader, order: np.ndarray, epoch: int, threads: int) -> None:
     """Prepare both views of every image once."""
 
     def drawer(_offset: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams, ...]:
         which = np.full(len(index), epoch)
         return tuple(
             draw_view_params(view, seed=0, epoch=which, index=index, view_number=number, height=height, width=width)
-            for number, view in enumerate(TABLE_6)
+            for number, view in enumerate(TABLE_6_VIEWS)
         )
 
     for batch in loader.batches(order, drawer):
@@ -81,13 +81,13 @@ def iterate(loader: Loader, order: np.ndarray, epoch: int, threads: int) -> None
             make_views(crops, draws, IMAGENET_MEAN, IMAGENET_STD, threads)
 
 
-def peak() -> int:
-    """Return this process's peak memory in bytes since the last call of `forget_peak`, including mapped files."""
+def peak_memory_bytes() -> int:
+    """Return this process's peak memory in bytes since the last call of `reset_peak_memory`, including mapped files."""
     status = Path("/proc/self/status").read_text()
     return 1024 * int(status.partition("VmHWM:")[2].split()[0])
 
 
-def forget_peak() -> None:
+def reset_peak_memory() -> None:
     """Make the kernel measure this process's peak memory anew, starting from the memory that is in use now."""
     Path("/proc/self/clear_refs").write_text("5")
 
@@ -102,16 +102,16 @@ def main() -> int:
     threads = len(os.sched_getaffinity(0))
     with tempfile.TemporaryDirectory(prefix="bench-memory-") as folder:
         beton = Path(folder) / "images.beton"
-        generate(beton, arguments.images)
+        write_dataset(beton, arguments.images)
         print(f"{arguments.images} images, {beton.stat().st_size / 2**20:.0f} MiB, {threads} threads", flush=True)
         with ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as alone:
-            peaks = alone.submit(read, beton, arguments.images, arguments.epochs, threads).result()
+            peaks = alone.submit(measure_epoch_peaks, beton, arguments.images, arguments.epochs, threads).result()
     for epoch, size in enumerate(peaks, 1):
         print(f"epoch {epoch}: peak {size / 2**20:.1f} MiB")
     growth = 100 * (max(peaks[1:], default=peaks[0]) / peaks[0] - 1)
-    verdict = "pass" if growth < LIMIT else "MISS"
-    print(f"growth after the first epoch: {growth:.2f} % ({verdict}, limit {LIMIT} %)")
-    return int(arguments.strict and growth >= LIMIT)
+    verdict = "pass" if growth < MAX_GROWTH_PERCENT else "MISS"
+    print(f"growth after the first epoch: {growth:.2f} % ({verdict}, limit {MAX_GROWTH_PERCENT} %)")
+    return int(arguments.strict and growth >= MAX_GROWTH_PERCENT)
 
 
 if __name__ == "__main__":

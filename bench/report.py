@@ -18,8 +18,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from harness.commands.planning import plan_all_tables
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
 from harness.planning.site import read_site
@@ -59,20 +59,20 @@ def records(number: int) -> Iterator[Record]:
     made: set[str] = set()
     for profile in profile_names():
         for table in table_ids():
-            metrics = read_table_layout(table, declared_cells(table)).metrics
-            expansion = expand(table, profile)
+            metrics = read_table_layout(table, declared_cell_ids(table)).metrics
+            expansion = expand_table(table, profile)
             for key, (spec, kind) in _specs(expansion).items():
                 if key not in made:
                     made.add(key)
                     yield _record(key, kind, spec, metrics)
-    spare = next(iter(_specs(expand("5b", "imagenet")).values()))[0]
+    spare = next(iter(_specs(expand_table("5b", "imagenet")).values()))[0]
     while len(made) < number:
         key = hashlib.sha256(str(len(made)).encode()).hexdigest()[:16]
         made.add(key)
         yield _record(key, "pretrain", {**spare, "recipe_version": len(made)}, CURVE[:1])
 
 
-def _specs(expansion: Expansion) -> dict[str, tuple[dict[str, object], str]]:
+def _specs(expansion: ExpandedTable) -> dict[str, tuple[dict[str, object], str]]:
     return {key: (plain(spec), spec.kind) for key, spec in expansion.runs().items()}
 
 

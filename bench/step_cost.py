@@ -42,7 +42,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map
 from torch.utils.flop_counter import flop_registry
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.models.resnet import count_parameters
 from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import Pretrain
@@ -363,7 +363,7 @@ def main() -> None:
     chosen = options.parse_args()
     if chosen.gpus > 1:
         dist.init_process_group("fake", rank=0, world_size=chosen.gpus, store=FakeStore())
-    spec = expand(chosen.table, chosen.profile, 1, chosen.cell).members[0].subject
+    spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).members[0].subject
     assert isinstance(spec, Pretrain)
     batch = chosen.images * chosen.gpus
     schedule = replace(spec.schedule, update_batch=batch, statistics_batch=batch)

@@ -17,7 +17,7 @@ from harness.commands.run import run
 from harness.commands.search import declare_search, run_search
 from harness.commands.selection import expand_tables, parse_table_names
 from harness.commands.sweep_declaration import compose_sweep, save_sweep
-from harness.config.expanded_table import Expansion, Member
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
@@ -150,7 +150,7 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
     return pd.DataFrame(rows).join(pd.DataFrame(settings))
 
 
-def _cells_with_test_results(expansion: Expansion, collected: Mapping[str, list[SeedResult]]) -> set[str]:
+def _cells_with_test_results(expansion: ExpandedTable, collected: Mapping[str, list[SeedResult]]) -> set[str]:
     """Return the cells whose test results the table shows."""
     if not expansion.own:
         return set(collected)
@@ -169,7 +169,7 @@ def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
     return {"seed": result.seed, "state": result.state, **keys, **metrics}
 
 
-def _setting_columns(member: Member) -> dict[str, Any]:
+def _setting_columns(member: CellReplicate) -> dict[str, Any]:
     """Return all settings except the seed, with tuples in place of lists, which pandas could not group or count."""
     settings = {name: value for name, value in member.settings.items() if name != "seed"}
     return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}

@@ -17,8 +17,8 @@ import pytest
 import torch
 from hypothesis import settings
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.data.preparation import prepare_command
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -218,9 +218,9 @@ def hold(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
 
 
 @pytest.fixture(scope="session")
-def two_cells() -> Expansion:
+def two_cells() -> ExpandedTable:
     """Return two cells of Table 5b and the untrained encoder with one seed: two pretrainings and three evaluations."""
-    whole = expand("5b", "laptop", seeds=1)
+    whole = expand_table("5b", "laptop", seeds=1)
     kept = ("byol", "simclr", "untrained")
     return replace(whole, cells=kept, members=tuple(member for member in whole.members if member.cell in kept))
 
@@ -229,7 +229,7 @@ def two_cells() -> Expansion:
 def planned(runs: RunsFolder) -> Callable[..., Plan]:
     """Return a function that plans the missing runs of tables, given the current content of the runs folder."""
 
-    def make(*expansions: Expansion) -> Plan:
+    def make(*expansions: ExpandedTable) -> Plan:
         return make_plan(expansions, runs, MachineSpeeds(find_machine("cpu", "here")))
 
     return make
@@ -250,7 +250,7 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="session")
 def tiny() -> tuple[Pretrain, Linear]:
     """Return a BYOL pretraining (20 updates) and its linear evaluation (17 updates), both with 64 images per update."""
-    member = expand("5b", "laptop", seeds=1, cell="byol").members[0]
+    member = expand_table("5b", "laptop", seeds=1, cell="byol").members[0]
     assert isinstance(member.subject, Pretrain)
     shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
     subject = replace(member.subject, schedule=replace(member.subject.schedule, **shape))

@@ -18,7 +18,7 @@ import torch
 from PIL import Image
 
 import harness
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
@@ -152,7 +152,7 @@ def finish_runs(home: Path, names: Sequence[str], profile: str) -> int:
     runs = RunsFolder(home / "runs")
     known = runs.read(EVALUATION)
     assert known is not None
-    for member in expand(names[0], profile).members:
+    for member in expand_table(names[0], profile).members:
         tau = member.pretraining.objective.tau_base if member.pretraining else 0.0
         selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
         for key, spec in member.specs.items():

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from harness.cli import VERBS, main, parse_arguments
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.table_file import table_ids
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
@@ -135,7 +135,7 @@ def test_errors_in_yaml_files(fails: Fails, checkout: Path, verb: str, wrong: tu
 
 def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that commands say how to repair a damaged `record.json` of a run, and continue with the other runs."""
-    key = expand("5b", "laptop").members[0].subject_key
+    key = expand_table("5b", "laptop").members[0].subject_key
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
     path.write_text("{")
@@ -151,7 +151,7 @@ def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
     """Check the message for a run's folder that this user may not read: it says what the folder's owner can do."""
-    folder = tmp_path / "home" / "runs" / expand("5b", "laptop").members[0].subject_key
+    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").members[0].subject_key
     folder.mkdir(parents=True)
     forbid(folder)
     complaint = f"{folder / 'record.json'} cannot be read by this user; ask its owner to run `chmod -R a+rX {folder}`"
@@ -190,7 +190,9 @@ def test_train_reports_an_invalid_spec(fails: Fails, tmp_path: Path) -> None:
 def test_names_of_tables(capsys: pytest.CaptureFixture[str], name: str, tables: list[str]) -> None:
     """Check that commands accept a name for a single table, for all parts of a table, and for all tables."""
     planned = _json(capsys, "plan", name, "--json")
-    assert {run["key"] for run in planned["runs"]} == {key for each in tables for key in expand(each, "laptop").runs()}
+    assert {run["key"] for run in planned["runs"]} == {
+        key for each in tables for key in expand_table(each, "laptop").runs()
+    }
 
 
 @pytest.mark.parametrize("verb", ["run", "rehearse", "plan", "status", "doctor"])
@@ -205,7 +207,7 @@ def test_several_cell_options_are_combined(verb: str) -> None:
 
 def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     """Check that the JSON of `harness plan` has the state and cost of each run and marks finished runs."""
-    expansion = expand("5b", "laptop", 1, "byol")
+    expansion = expand_table("5b", "laptop", 1, "byol")
     (member,) = expansion.members
     record = Record(
         key=member.subject_key,

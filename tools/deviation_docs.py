@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.config.expand import declared_cells
+from harness.config.expand import declared_cell_ids
 from harness.config.table_file import table_ids
-from harness.config.yaml_document import read_as, read_yaml
+from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.paths import project_root, shown
+from harness.core.paths import display_path, project_root
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 
 
@@ -38,7 +38,7 @@ class ReleasedFile:
 
 
 def hyper_parameter_lines() -> Iterator[str]:
-    release = read_as(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
+    release = document_to_dataclass(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
     yield f"Released code: {release.code}. Our value is bold if it differs from the paper's or the released code's."
     yield ""
     yield "| run | setting | paper | released code | ours |"
@@ -74,7 +74,7 @@ def _text(value: Any) -> str:
 def contradiction_lines() -> Iterator[str]:
     declared = table_ids()
     for table in table_layout_ids():
-        for doubt in read_table_layout(table, declared_cells(table) if table in declared else ()).doubts:
+        for doubt in read_table_layout(table, declared_cell_ids(table) if table in declared else ()).doubts:
             yield f"- Table {table}: {doubt}"
 
 
@@ -94,7 +94,9 @@ def regenerate_parts(text: str, path: Path) -> str:
         before, begun, rest = text.partition(begin)
         _, ended, after = rest.partition(end)
         if not (begun and ended):
-            raise ConfigError(f"{shown(path)}: needs the lines '{begin.strip()}' and '{end}' around the generated part")
+            raise ConfigError(
+                f"{display_path(path)}: needs the lines '{begin.strip()}' and '{end}' around the generated part"
+            )
         text = "".join([before, begin, *(f"{line}\n" for line in lines()), end, after])
     return text
 
@@ -106,4 +108,4 @@ def write_deviations() -> Path:
 
 
 if __name__ == "__main__":
-    print(shown(write_deviations()))
+    print(display_path(write_deviations()))

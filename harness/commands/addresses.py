@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from harness.commands.selection import parse_table_names
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
-from harness.config.sweep_table import declared_names
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
+from harness.config.sweep_table import table_and_sweep_names
 from harness.core.errors import ConfigError
 from harness.tracking.runs_folder import RunsFolder
 
@@ -23,22 +23,22 @@ def address_with_seed(address: str, seed: int | None) -> str:
     return f"{address}:{seed}"
 
 
-def resolve_cell(address: str, profile: str) -> Expansion:
+def resolve_cell(address: str, profile: str) -> ExpandedTable:
     """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
     table, *rest = address.split(":")
     tables = parse_table_names([table]).tables
     if len(rest) not in (1, 2) or len(tables) != 1 or not all(rest):
         raise ConfigError(f"'{address}': name a run by its key, or by table and cell, such as table5b:byol")
-    if tables[0] not in declared_names():
+    if tables[0] not in table_and_sweep_names():
         raise ConfigError(
             f"no runs are declared for table {tables[0]}; its numbers come from the paper or from datasets"
         )
     if len(rest) == 1:
-        return expand(tables[0], profile, None, rest[0])
+        return expand_table(tables[0], profile, None, rest[0])
     if not rest[1].isdigit():
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
-    expansion = expand(tables[0], profile, None, rest[0], also=(seed,))
+    expansion = expand_table(tables[0], profile, None, rest[0], also=(seed,))
     members = tuple(member for member in expansion.members if member.seed == seed)
     if not members:
         known = ", ".join(str(member.seed) for member in expansion.members)

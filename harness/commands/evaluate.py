@@ -13,7 +13,7 @@ from harness.commands.import_ import import_encoder
 from harness.commands.sweep import plan_or_run, run_sweep
 from harness.commands.sweep_declaration import compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_sweep_options
-from harness.config.experiment_files import names_of
+from harness.config.experiment_files import experiment_file_names
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -41,7 +41,7 @@ def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
 def _import_if_file(encoder: str) -> str:
     """Return the name of an encoder, after importing it if it is given as a file."""
     file = Path(encoder)
-    if encoder in names_of("imported") or not file.is_file():
+    if encoder in experiment_file_names("imported") or not file.is_file():
         return encoder
     import_encoder(file, file.stem)
     return file.stem

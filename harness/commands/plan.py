@@ -12,7 +12,7 @@ from harness.commands.arguments import add_json, add_selection, non_negative_hou
 from harness.commands.output import pluralize, print_json, print_line, print_table, text_table
 from harness.commands.planning import plan_runs, warn_of_changed_code
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.planning.budget import BudgetSelection, TableRuns, runs_by_table, select_within_budget
 from harness.planning.cost_model import Speed
@@ -42,7 +42,7 @@ class PlanOptions:
     runs: bool = False
     json: bool = False
 
-    def expansions(self) -> list[Expansion]:
+    def expansions(self) -> list[ExpandedTable]:
         """Return the runs and cells of each requested table. A table that is named twice is included once.
 
         Raises ConfigError if no runs are declared for the requested tables.
@@ -76,7 +76,7 @@ class _Estimate:
     """
 
     plan: Plan
-    expansions: list[Expansion]
+    expansions: list[ExpandedTable]
     tables: tuple[TableRuns, ...]
     purchase: BudgetSelection | None
     cluster: GpuAllocation | None
@@ -306,7 +306,7 @@ def _utilisation(todo: Sequence[PlannedRun], wall: float, cluster: GpuAllocation
     return total_device_hours(todo) / (wall * cluster.gpus) if wall else 0.0
 
 
-def _declared_line(expansions: Sequence[Expansion]) -> str:
+def _declared_line(expansions: Sequence[ExpandedTable]) -> str:
     cells = sum(len(expansion.cells) for expansion in expansions)
     most = max(len(expansion.seeds) for expansion in expansions)
     return f"{pluralize(len(expansions), 'table')}, {pluralize(cells, 'cell')}, {pluralize(most, 'seed')}"
@@ -376,7 +376,7 @@ def _estimate_json(estimate: _Estimate) -> dict[str, Any]:
     }
 
 
-def _table_json(expansion: Expansion, completion: TableRuns) -> dict[str, Any]:
+def _table_json(expansion: ExpandedTable, completion: TableRuns) -> dict[str, Any]:
     return {
         "table": completion.table,
         "cells": len(expansion.cells),

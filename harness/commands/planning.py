@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from harness.commands.output import print_warning
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.config.sweep_file import sweep_folder, sweep_names
@@ -24,7 +24,7 @@ from harness.tracking.runs_folder import RunsFolder
 
 
 def plan_runs(
-    expansions: Sequence[Expansion], profile: str, site: Site, gpu: str | None = None, measured: bool = True
+    expansions: Sequence[ExpandedTable], profile: str, site: Site, gpu: str | None = None, measured: bool = True
 ) -> Plan:
     """Plan the runs of the tables, and estimate their costs on the GPU `gpu`, or by default on the profile's machine.
 
@@ -68,7 +68,7 @@ def plan_all_tables(site: Site) -> list[Plan]:
     plans = []
     for profile in profile_names():
         sweeps = [name for name in sweep_names() if (sweep_folder(name) / profile).is_dir()]
-        expansions = [expand(table, profile, also=seeds) for table in (*table_ids(), *sweeps)]
+        expansions = [expand_table(table, profile, also=seeds) for table in (*table_ids(), *sweeps)]
         plans.append(plan_runs(expansions, profile, site, measured=False))
     return plans
 

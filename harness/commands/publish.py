@@ -16,7 +16,7 @@ from harness.commands.results import read_results_without_sync, sync_and_read_re
 from harness.commands.selection import expand_tables, parse_table_names
 from harness.core.atomic_write import write_atomically
 from harness.core.errors import ConfigError
-from harness.core.paths import shown
+from harness.core.paths import display_path
 from harness.planning.site import read_site
 from harness.tracking.git_commit import current_commit
 from harness.tracking.results_file import write_results_file
@@ -67,7 +67,7 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     results = read_results_without_sync(plan_runs([cell], profile, site, measured=False), site)
     facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)
     write_atomically(out / "README.md", render_model_card(cell, chosen, results, facts, libraries, licence).encode())
-    print_line(f"{shown(out)}: README.md shows how to load the encoder")
+    print_line(f"{display_path(out)}: README.md shows how to load the encoder")
 
 
 def _publish_results(profile: str, licence: str, out: Path) -> None:
@@ -84,5 +84,5 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     card = render_results_card((layouts[table] for table in selection.tables), profile, current_commit(), licence)
     write_atomically(out / "README.md", card.encode())
     print_line(
-        f"{shown(out)}: before you publish it, check the names of machines and the error messages in results.json.gz"
+        f"{display_path(out)}: before you publish it, check the names of machines and the error messages in results.json.gz"
     )

@@ -16,8 +16,8 @@ from harness.commands.planning import plan_runs
 from harness.commands.rendering import build_tables, read_layouts, report_folder
 from harness.commands.results import sync_and_read_results
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
-from harness.config.expanded_table import Expansion
-from harness.config.rehearsal import rehearsed, stand_ins
+from harness.config.expanded_table import ExpandedTable
+from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
 from harness.execution.context import KILLED
 from harness.planning.gpus import ClusterGpus
@@ -50,7 +50,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
     selection = parse_table_names(names)
     whole = filter_cells(expand_tables(selection, profile, seeds=None), cell)
     once = filter_cells(expand_tables(selection, profile, seeds=1), cell)
-    short = rehearsed(once)
+    short = shorten_for_rehearsal(once)
     if not short:
         raise ConfigError(f"no runs are declared for {', '.join(names)}, so there is nothing to rehearse")
     site = real.rehearsal
@@ -59,7 +59,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str]) -> int:
         print_line(
             f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}"
         )
-        runs = RehearsedRuns(plan_runs(whole, profile, real), stand_ins(short, once))
+        runs = RehearsedRuns(plan_runs(whole, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site)
         tables = build_tables(
             read_layouts(selection, short), short, profile, sync_and_read_results(plan, site), PreparedDatasets()
@@ -100,7 +100,7 @@ def _rehearsal_lock(site: Site) -> Iterator[None]:
         yield
 
 
-def _reset_and_plan(short: Sequence[Expansion], profile: str, site: Site, real: RunsFolder) -> Plan:
+def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, real: RunsFolder) -> Plan:
     """Delete earlier results of the short runs, link to the imported encoders, and plan the short runs."""
     plan = plan_runs(short, profile, site, measured=False)
     for key in plan.keys():  # noqa: SIM118  # a plan is not a mapping

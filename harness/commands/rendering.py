@@ -11,9 +11,9 @@ from harness.commands.output import print_line
 from harness.commands.planning import warn_of_changed_code
 from harness.commands.results import sync_and_read_results
 from harness.commands.selection import TableSelection
-from harness.config.expand import declared_cells
-from harness.config.expanded_table import Expansion
-from harness.config.sweep_file import declaration, read_sweep, sweep_folder, sweep_names
+from harness.config.expand import declared_cell_ids
+from harness.config.expanded_table import ExpandedTable
+from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_folder, sweep_names
 from harness.config.table_file import table_ids
 from harness.core.atomic_write import write_atomically
 from harness.core.paths import output_root
@@ -59,7 +59,7 @@ def report_folder(name: str) -> Path:
 def render_report_from_home(
     selection: TableSelection,
     layouts: Mapping[str, TableLayout],
-    expansions: Sequence[Expansion],
+    expansions: Sequence[ExpandedTable],
     plan: Plan,
     profile: str,
     site: Site,
@@ -89,7 +89,7 @@ def check_report_folders(selection: TableSelection, folder: Path) -> None:
         check_tables_writable(folder)
 
 
-def read_layouts(selection: TableSelection, expansions: Sequence[Expansion]) -> dict[str, TableLayout]:
+def read_layouts(selection: TableSelection, expansions: Sequence[ExpandedTable]) -> dict[str, TableLayout]:
     """Return the layouts of the requested tables, and of the tables whose numbers the requested figures show.
 
     The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
@@ -97,9 +97,9 @@ def read_layouts(selection: TableSelection, expansions: Sequence[Expansion]) -> 
     in_figures = (table for figure in selection.figures for table in read_figure_layout(figure)[0].table_ids())
     known, sweeps = table_ids(), {expansion.table: expansion for expansion in expansions if expansion.own}
     return {
-        table: build_sweep_layout(*read_sweep(declaration(table)), sweeps[table])
+        table: build_sweep_layout(*read_sweep(sweep_file_path(table)), sweeps[table])
         if table in sweeps
-        else read_table_layout(table, declared_cells(table) if table in known else ())
+        else read_table_layout(table, declared_cell_ids(table) if table in known else ())
         for table in dict.fromkeys((*selection.tables, *in_figures))
     }
 
@@ -107,7 +107,7 @@ def read_layouts(selection: TableSelection, expansions: Sequence[Expansion]) -> 
 def render_report(
     selection: TableSelection,
     layouts: Mapping[str, TableLayout],
-    expansions: Sequence[Expansion],
+    expansions: Sequence[ExpandedTable],
     profile: str,
     results: Results,
     progress: Mapping[str, float],
@@ -156,7 +156,7 @@ def render_report(
 
 def build_tables(
     layouts: Mapping[str, TableLayout],
-    expansions: Sequence[Expansion],
+    expansions: Sequence[ExpandedTable],
     profile: str,
     results: Results,
     prepared: PreparedDatasets,
@@ -171,7 +171,7 @@ def build_tables(
     return tables
 
 
-def _cells_using(expansion: Expansion, runs: frozenset[str]) -> tuple[str, ...]:
+def _cells_using(expansion: ExpandedTable, runs: frozenset[str]) -> tuple[str, ...]:
     """Return the ids of the cells that use at least one of the given runs."""
     return tuple(dict.fromkeys(member.cell for member in expansion.members if not runs.isdisjoint(member.keys)))
 
@@ -190,7 +190,7 @@ def _with_agreement(table: Table, claims: Sequence[Claim]) -> Table:
 
 
 def _write_sweep(
-    table: Table, expansion: Expansion, results: Results, progress: Mapping[str, float], folder: Path
+    table: Table, expansion: ExpandedTable, results: Results, progress: Mapping[str, float], folder: Path
 ) -> list[Path]:
     """Draw the figure of a sweep, and write a page that shows its table, figure and learning curves."""
     from harness.reporting.figures.sweep_figure import render_sweep_figure  # noqa: PLC0415  # matplotlib is slow to import
@@ -217,7 +217,7 @@ def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
 def _write_page(
     folder: Path,
     tables: tuple[Table, ...],
-    expansions: Sequence[Expansion],
+    expansions: Sequence[ExpandedTable],
     figures: Sequence[tuple[str, str, Path]],
     results: Results,
     progress: Mapping[str, float],

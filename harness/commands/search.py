@@ -16,21 +16,21 @@ from harness.commands.selection import expand_tables, parse_table_names
 from harness.commands.sweep import list_sweeps, plan_or_run, run_sweep
 from harness.commands.sweep_declaration import compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options, parse_setting_values
-from harness.config.cells import UNTRAINED
-from harness.config.expand import expand, expanded
-from harness.config.expanded_table import Expansion
-from harness.config.search_space import Search
-from harness.config.search_state import elapsed_hours, stopped_early, stopped_file
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import expand_table, expand_table_file
+from harness.config.expanded_table import ExpandedTable
+from harness.config.search_space import SearchConfig
+from harness.config.search_state import read_elapsed_hours, read_stopped_trainings, stopped_trainings_path
 from harness.config.sweep_file import (
     SweepDocument,
     SweepFile,
-    declaration,
     method_files,
     read_sweep,
+    sweep_file_path,
     sweep_names,
     write_sweep,
 )
-from harness.config.sweep_table import as_table, combinations, varied
+from harness.config.sweep_table import sweep_combinations, sweep_to_table, varied_settings
 from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
@@ -136,7 +136,7 @@ def declare_search(fields: Mapping[str, Any], name: str | None, profile: str) ->
     """Declare a search with its first combinations, and return its name; if it exists already, it is continued."""
     declared, document = compose_sweep(fields, name)
     asked = _search_settings(declared)
-    path = declaration(declared.sweep)
+    path = sweep_file_path(declared.sweep)
     if path.exists():
         known = read_sweep(path)[0]
         # the combinations of a search by Optuna depend on earlier results
@@ -150,7 +150,7 @@ def declare_search(fields: Mapping[str, Any], name: str | None, profile: str) ->
 def _update_search(options: SweepOptions, fields: Mapping[str, Any]) -> str:
     """Return the name of an existing search, after changing its number of trials, budget or seeds if requested."""
     name = str(options.what)
-    declared, document = read_sweep(declaration(name))
+    declared, document = read_sweep(sweep_file_path(name))
     if declared.search is None:
         raise ConfigError(f"'{name}' is a sweep, whose values are listed; `harness sweep {name}` continues it")
     if (set(fields) - {"trials", "budget_gpu_hours", "budget_hours", "seeds"}) or len(options.declaration()) > 1:
@@ -161,16 +161,16 @@ def _update_search(options: SweepOptions, fields: Mapping[str, Any]) -> str:
     if changed != declared:
         write_sweep(changed, method_files(declared, document))
     if "budget_hours" in fields:  # the trainings for which there was no time get another chance
-        begun = {key: updates for key, updates in stopped_early(name, options.profile).items() if updates}
-        write_json(stopped_file(name, options.profile), begun)
+        begun = {key: updates for key, updates in read_stopped_trainings(name, options.profile).items() if updates}
+        write_json(stopped_trainings_path(name, options.profile), begun)
     # new combinations depend on the results of all earlier ones, so an interrupted search finishes those first
-    plan = plan_runs([expand(name, options.profile)], options.profile, read_site(), measured=False)
+    plan = plan_runs([expand_table(name, options.profile)], options.profile, read_site(), measured=False)
     if not any(run.spec.pretrains for run in plan.missing):
         _add_trials(name, options.profile)
     return name
 
 
-def _search_settings(declared: SweepFile) -> Search:
+def _search_settings(declared: SweepFile) -> SearchConfig:
     assert declared.search is not None, "the caller has a search"
     return declared.search
 
@@ -180,7 +180,7 @@ def _check_metric_is_reported(declared: SweepFile, document: SweepDocument, prof
     search = _search_settings(declared)
     if (search.scheduler, search.algorithm) == ("none", "random"):
         return
-    for member in expanded(*as_table(declared, document), profile).members:
+    for member in expand_table_file(*sweep_to_table(declared, document), profile).members:
         used = member.pretraining
         if used and (used.objective.name == "supervised" or DATASETS[used.data.dataset].record != "class"):
             problem = "a search compares trainings by their nearest neighbours on held-out images, which this one lacks"
@@ -194,9 +194,9 @@ def _values_by_setting(tried: Sequence[Mapping[str, Any]]) -> dict[str, list[Any
 
 def _add_trials(name: str, profile: str) -> bool:
     """Add the combinations that a search tries next, which may depend on the results; return False if it has ended."""
-    declared, document = read_sweep(declaration(name))
-    tried, runs = list(combinations(declared, document)), read_site().runs
-    keys = [member.subject_key for member in expand(name, profile).members if member.cell != UNTRAINED]
+    declared, document = read_sweep(sweep_file_path(name))
+    tried, runs = list(sweep_combinations(declared, document)), read_site().runs
+    keys = [member.subject_key for member in expand_table(name, profile).members if member.cell != UNTRAINED_CELL]
     scores = [read_accuracies(runs, key, _search_settings(declared)) for key in keys]
     scored = list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
     if new := _next_trials(declared, document, scored, profile):
@@ -210,7 +210,7 @@ def _next_trials(
 ) -> list[dict[str, Any]]:
     """Return the combinations that a search tries next; none if it has made all its trials, or spent its budget."""
     search = _search_settings(declared)
-    if search.is_over(elapsed_hours(declared.sweep, profile)):
+    if search.is_over(read_elapsed_hours(declared.sweep, profile)):
         return []
     count = search.trials - len(tried)
     if search.budget_gpu_hours:
@@ -234,8 +234,8 @@ def _affordable_trials(
     if not some:
         return 0
     draft = replace(declared, paired=_values_by_setting(some))
-    each = _gpu_hours(expanded(*as_table(draft, document), profile), profile) / len(some)
-    spent = _gpu_hours(expand(declared.sweep, profile), profile) if tried else 0.0
+    each = _gpu_hours(expand_table_file(*sweep_to_table(draft, document), profile), profile) / len(some)
+    spent = _gpu_hours(expand_table(declared.sweep, profile), profile) if tried else 0.0
     count = int((search.budget_gpu_hours - spent) / each)
     if not (count or tried):
         problem = f"a budget of {search.budget_gpu_hours:g} hours does not pay for one training"
@@ -243,7 +243,7 @@ def _affordable_trials(
     return max(count, 0)
 
 
-def _gpu_hours(expansion: Expansion, profile: str) -> float:
+def _gpu_hours(expansion: ExpandedTable, profile: str) -> float:
     """Return the cost of all runs of a search; of a training that was stopped, only the cost of its updates so far."""
     hours, stopped = 0.0, expansion.stopped
     for run in plan_runs([replace(expansion, stopped={})], profile, read_site()).runs:
@@ -256,9 +256,9 @@ def _gpu_hours(expansion: Expansion, profile: str) -> float:
 
 def _test_best(name: str, profile: str) -> int:
     """Train the best combination of a search with seeds that the search has not used, and show its test results."""
-    declared, document = read_sweep(declaration(name))
-    values = list(combinations(declared, document))[_best_trial(name, profile) - 1]
-    search, titles = _search_settings(declared), varied(declared)
+    declared, document = read_sweep(sweep_file_path(name))
+    values = list(sweep_combinations(declared, document))[_best_trial(name, profile) - 1]
+    search, titles = _search_settings(declared), varied_settings(declared)
     best = replace(
         declared,
         sweep=f"{name}-best",

@@ -6,10 +6,10 @@ import fnmatch
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.sweep_file import sweep_names
-from harness.config.sweep_table import declared_names
+from harness.config.sweep_table import table_and_sweep_names
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
@@ -62,13 +62,13 @@ def _matching_ids(name: str, known: Sequence[str], noun: str) -> list[str]:
     return parts
 
 
-def expand_tables(selection: TableSelection, profile: str, seeds: int | None) -> list[Expansion]:
+def expand_tables(selection: TableSelection, profile: str, seeds: int | None) -> list[ExpandedTable]:
     """Return the runs of the requested tables, and of all cells in other tables that the requested figures show.
 
     Tables for which no runs are declared are left out.
     """
-    known = declared_names()
-    expansions = {table: expand(table, profile, seeds) for table in selection.tables if table in known}
+    known = table_and_sweep_names()
+    expansions = {table: expand_table(table, profile, seeds) for table in selection.tables if table in known}
     for figure in selection.figures:
         references = [
             reference
@@ -78,11 +78,11 @@ def expand_tables(selection: TableSelection, profile: str, seeds: int | None) ->
         for table in dict.fromkeys(reference.table for reference in references):
             cells = {reference.cell for reference in references if reference.table == table}
             before = expansions[table].cells if table in expansions else ()
-            expansions[table] = _with_cells(expand(table, profile, seeds), cells.union(before))
+            expansions[table] = _with_cells(expand_table(table, profile, seeds), cells.union(before))
     return list(expansions.values())
 
 
-def filter_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> list[Expansion]:
+def filter_cells(expansions: Sequence[ExpandedTable], patterns: Sequence[str]) -> list[ExpandedTable]:
     """Return the tables with only those cells whose names match one of the patterns; without patterns, keep all cells.
 
     The patterns may contain wildcards as in a shell.
@@ -100,6 +100,6 @@ def filter_cells(expansions: Sequence[Expansion], patterns: Sequence[str]) -> li
     return [filtered for expansion in expansions if (filtered := _with_cells(expansion, kept)).cells]
 
 
-def _with_cells(expansion: Expansion, cells: set[str]) -> Expansion:
+def _with_cells(expansion: ExpandedTable, cells: set[str]) -> ExpandedTable:
     members = tuple(member for member in expansion.members if member.cell in cells)
     return replace(expansion, cells=tuple(cell for cell in expansion.cells if cell in cells), members=members)

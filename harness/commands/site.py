@@ -5,7 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 
 from harness.commands.output import print_line
-from harness.config.site_settings import VARIABLES, settings
+from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.redaction import mask_secrets
@@ -22,10 +22,10 @@ def show_site(key: str | None) -> int:
 
     If a key is given, print only the value of that setting, for use in scripts.
     """
-    site, settings_by_name = read_site(), settings()
-    if key is not None and key not in VARIABLES:
-        raise ConfigError(unknown_name_message(key, VARIABLES, "setting"))
-    values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in VARIABLES}
+    site, settings_by_name = read_site(), read_site_settings()
+    if key is not None and key not in SITE_VARIABLES:
+        raise ConfigError(unknown_name_message(key, SITE_VARIABLES, "setting"))
+    values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in SITE_VARIABLES}
     if key is not None:
         print_line(values[key])
         return 0

@@ -13,12 +13,12 @@ from harness.commands.plan import PlanOptions, plan, print_cost_summary
 from harness.commands.run import run
 from harness.commands.sweep_declaration import check_sweep, compose_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
-from harness.config.expand import declared_cells
-from harness.config.sweep_file import OPTIONS, declaration, read_sweep, sweep_names
-from harness.config.sweep_table import varied
+from harness.config.expand import declared_cell_ids
+from harness.config.sweep_file import SWEEP_OPTIONS, read_sweep, sweep_file_path, sweep_names
+from harness.config.sweep_table import varied_settings
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
-from harness.core.paths import shown
+from harness.core.paths import display_path
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -88,10 +88,14 @@ def list_sweeps() -> int:
     table = text_table(["sweep", "recipe", "varied"], ["cells", "seeds"])
     names = sweep_names()
     for name in names:
-        sweep_file, _ = read_sweep(declaration(name))
-        cells = str(len(declared_cells(name)))
+        sweep_file, _ = read_sweep(sweep_file_path(name))
+        cells = str(len(declared_cell_ids(name)))
         table.add_row(
-            name, sweep_file.recipe or "-", ", ".join(varied(sweep_file).values()), cells, str(sweep_file.seeds)
+            name,
+            sweep_file.recipe or "-",
+            ", ".join(varied_settings(sweep_file).values()),
+            cells,
+            str(sweep_file.seeds),
         )
     if names:
         print_table(table)
@@ -111,14 +115,16 @@ def _declare_from_options(options: SweepOptions) -> str | None:
     fields = options.declaration()
     known = options.what in sweep_names()
     if known or options.what.endswith((".yaml", ".yml")):
-        if extra := ", ".join(OPTIONS[key] for key in fields if key != "recipe"):
+        if extra := ", ".join(SWEEP_OPTIONS[key] for key in fields if key != "recipe"):
             raise ConfigError(f"{options.what} already says what to compare; leave out {extra}, or name a recipe")
-        declared, document = read_sweep(declaration(options.what) if known else Path(options.what))
+        declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
     else:
         declared, document = compose_sweep(fields, options.name)
     if options.write is None:
         return save_sweep(declared, document, options.profile)
     check_sweep(declared, document, options.profile)
     write_user_file(options.write, declared.text().encode(), "name another file with --write")
-    print_line(f"written: {shown(options.write)}; `harness sweep {shown(options.write)}` starts this sweep")
+    print_line(
+        f"written: {display_path(options.write)}; `harness sweep {display_path(options.write)}` starts this sweep"
+    )
     return None

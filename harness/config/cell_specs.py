@@ -6,15 +6,15 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any, TypeVar
 
-from harness.config.cells import _Change, _Declared
-from harness.config.defaults import complete, with_knobs
-from harness.config.expanded_table import Replaced
-from harness.config.experiment_files import named_file
-from harness.config.layered_config import Layers
-from harness.config.profile import FieldMap, ProfileFile, scale
-from harness.config.table_file import OF_EVALUATION, TableFile
-from harness.config.views import with_view, with_views
-from harness.config.yaml_document import Document
+from harness.config.cells import DeclaredCell, SettingChange
+from harness.config.defaults import with_defaults, with_derived_settings
+from harness.config.expanded_table import ReplacedSetting
+from harness.config.experiment_files import read_experiment_file
+from harness.config.layered_config import LayeredConfig
+from harness.config.profile import ProfileFile, SettingConversion, apply_profile
+from harness.config.table_file import EVALUATION_PREFIX, TableFile
+from harness.config.views import inline_evaluation_view, inline_pretraining_views
+from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.base import Declaration
@@ -26,35 +26,37 @@ from harness.specs.run_key import by_dotted_name, plain
 from harness.specs.untrained import RandomEncoder
 
 # the settings that can name a file in experiments/views
-_VIEWS = ("data.views", "data.view")
-_OF_NO_SUBJECT: dict[str, Any] = {"seed": 0, "subject": ""}
+_VIEW_SETTINGS = ("data.views", "data.view")
+_PLACEHOLDERS: dict[str, Any] = {"seed": 0, "subject": ""}
 
 # an evaluation that does not name its encoder yet, and the settings that the profile replaced
-_Scaled = tuple[Declaration, tuple[Replaced, ...]]
+_ScaledEvaluation = tuple[Declaration, tuple[ReplacedSetting, ...]]
 S = TypeVar("S")
 
 
 @dataclass(frozen=True)
-class _Source:
+class ExpansionContext:
     """A table file and the profile that is applied to it, with caches for files that several cells use.
 
     `profiles` begins with this profile, and continues with those that it extends.
     """
 
     table: TableFile
-    document: Document
-    profiles: Sequence[tuple[ProfileFile, Document]]
+    document: YamlDocument
+    profiles: Sequence[tuple[ProfileFile, YamlDocument]]
     # a cache of evaluations by name, for cells that change no setting of the evaluation
-    evaluations: dict[str, _Scaled] = field(default_factory=dict)
-    recipes: dict[str, Layers] = field(default_factory=dict)  # the content of each recipe, by the name of the recipe
+    evaluations: dict[str, _ScaledEvaluation] = field(default_factory=dict)
+    recipes: dict[str, LayeredConfig] = field(
+        default_factory=dict
+    )  # the content of each recipe, by the name of the recipe
 
-    def maps(self, section: str, name: str) -> dict[str, list[tuple[FieldMap, str]]]:
+    def maps(self, section: str, name: str) -> dict[str, list[tuple[SettingConversion, str]]]:
         """Return the profile's conversion rules for each setting of a recipe or evaluation, with their file and line.
 
         Conversion rules that apply only to the given recipe or evaluation come before general rules, and all rules of a
         profile before those of the profile that it extends.
         """
-        maps: dict[str, list[tuple[FieldMap, str]]] = {}
+        maps: dict[str, list[tuple[SettingConversion, str]]] = {}
         for profile, document in self.profiles:
             for where, own in ((f"own.{name}", profile.own.get(name, {})), (section, profile.section(section))):
                 for key, how in own.items():
@@ -62,19 +64,23 @@ class _Source:
         return maps
 
 
-def _first(cell: _Declared, source: _Source) -> tuple[Pretrain | RandomEncoder, tuple[Replaced, ...]]:
+def build_encoder_spec(
+    cell: DeclaredCell, source: ExpansionContext
+) -> tuple[Pretrain | RandomEncoder, tuple[ReplacedSetting, ...]]:
     """Return the spec (with seed 0) of the encoder that a cell evaluates, and the settings replaced by the profile."""
-    paper, spec, tuned = _pretrain(cell, source)
+    paper, spec, tuned = _build_pretraining(cell, source)
     if not cell.untrained:
-        return spec, _differences(paper, spec, tuned)
+        return spec, _replaced_settings(paper, spec, tuned)
     theirs, ours = (
         RandomEncoder(kind="random", encoder=model.encoder, width=model.width, norm=model.norm, seed=0)
         for model in (paper.model, spec.model)
     )
-    return ours, _differences(theirs, ours, tuned)
+    return ours, _replaced_settings(theirs, ours, tuned)
 
 
-def _differences(paper: object, here: object, tuned: Collection[str], of: str = "") -> tuple[Replaced, ...]:
+def _replaced_settings(
+    paper: object, here: object, tuned: Collection[str], of: str = ""
+) -> tuple[ReplacedSetting, ...]:
     """List the settings in which the paper's run and ours differ; a setting that one of them lacks counts as None.
 
     Numeric precision is ignored, because the paper does not state it and the cells of a table never differ in it.
@@ -85,41 +91,45 @@ def _differences(paper: object, here: object, tuned: Collection[str], of: str = 
     names = dict.fromkeys(name for name in (*theirs, *ours) if name != f"{of}precision")
     pairs = ((name, theirs.get(name), ours.get(name)) for name in names)
     return tuple(
-        Replaced(name, one, other, name.removeprefix(of) in tuned) for name, one, other in pairs if one != other
+        ReplacedSetting(name, one, other, name.removeprefix(of) in tuned) for name, one, other in pairs if one != other
     )
 
 
-def _imported(cell: _Declared) -> Imported:
+def read_imported_encoder(cell: DeclaredCell) -> Imported:
     """Return the imported encoder that a file in experiments/imported describes."""
     assert cell.imported is not None, "the cell has no imported encoder"
-    layers = Layers(named_file("imported", cell.imported, cell.recipe_where), drop=("source",))
+    layers = LayeredConfig(read_experiment_file("imported", cell.imported, cell.recipe_where), drop=("source",))
     layers.add("kind", "imported")
     return layers.build(Imported, lambda _spec: None)
 
 
-def _pretrain(cell: _Declared, source: _Source) -> tuple[Pretrain, Pretrain, set[str]]:
+def _build_pretraining(cell: DeclaredCell, source: ExpansionContext) -> tuple[Pretrain, Pretrain, set[str]]:
     """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale.
 
     Also return the names of the settings that the profile converts by a special rule because of the cell's changes.
     """
     if cell.recipe not in source.recipes:
-        recipe = named_file("recipes", cell.recipe, cell.recipe_where)
-        source.recipes[cell.recipe] = with_knobs(with_views(Layers(recipe, drop=("expected", "about"))), Pretrain)
+        recipe = read_experiment_file("recipes", cell.recipe, cell.recipe_where)
+        source.recipes[cell.recipe] = with_defaults(
+            inline_pretraining_views(LayeredConfig(recipe, drop=("expected", "about"))), Pretrain
+        )
     # this seed is only a placeholder, which the seeds of the table replace later
     added = {"kind": "pretrain", "seed": 0}
 
-    def build(layers: Layers) -> Pretrain:
-        return complete(layers, added).build(Pretrain, check_pretrain).canonical()
+    def build(layers: LayeredConfig) -> Pretrain:
+        return with_derived_settings(layers, added).build(Pretrain, check_pretrain).canonical()
 
-    return _scaled(source.recipes[cell.recipe], cell.changes, with_views, build, source, ("pretrain", cell.recipe))
+    return _apply_changes_and_profile(
+        source.recipes[cell.recipe], cell.changes, inline_pretraining_views, build, source, ("pretrain", cell.recipe)
+    )
 
 
-def _scaled(
-    own: Layers,
-    changes: Mapping[str, _Change],
-    with_settings: Callable[[Layers], Layers],
-    build: Callable[[Layers], S],
-    source: _Source,
+def _apply_changes_and_profile(
+    own: LayeredConfig,
+    changes: Mapping[str, SettingChange],
+    with_settings: Callable[[LayeredConfig], LayeredConfig],
+    build: Callable[[LayeredConfig], S],
+    source: ExpansionContext,
     section: tuple[str, str],
 ) -> tuple[S, S, set[str]]:
     """Apply a cell's changes and the profile to a recipe or an evaluation.
@@ -139,39 +149,39 @@ def _scaled(
     """
     what, maps = "recipe" if section[0] == "pretrain" else "evaluation", source.maps(*section)
 
-    def changed(layers: Layers, keys: Collection[str]) -> Layers:
+    def changed(layers: LayeredConfig, keys: Collection[str]) -> LayeredConfig:
         for key in (key for key in changes if key in keys):
             layers.set(key, changes[key].value, changes[key].where)
-            layers = with_settings(layers) if key in _VIEWS else layers
+            layers = with_settings(layers) if key in _VIEW_SETTINGS else layers
         return layers
 
     if source.table.values == "profile":
         # the files in experiments/views are at the paper's scale, so the profile must convert them
-        layers = changed(own.copy(), _VIEWS)
-        scale(layers, own, maps, what)
-        spec = build(changed(layers, changes.keys() - {*_VIEWS}))
+        layers = changed(own.copy(), _VIEW_SETTINGS)
+        apply_profile(layers, own, maps, what)
+        spec = build(changed(layers, changes.keys() - {*_VIEW_SETTINGS}))
         return spec, spec, set()
     layers = changed(own.copy(), changes)
     paper = build(layers)  # this also checks the paper's values, before the profile replaces some of them
-    tuned = scale(layers, own, maps, what)
+    tuned = apply_profile(layers, own, maps, what)
     return paper, build(layers), tuned
 
 
-def _evaluation_of(cell: _Declared, source: _Source) -> _Scaled:
+def build_evaluation(cell: DeclaredCell, source: ExpansionContext) -> _ScaledEvaluation:
     """Return the evaluation of a cell.
 
     If several cells use the same evaluation without changes, it is built only once.
     """
     if cell.evaluation:
-        return _evaluation(cell, source)
+        return _build_evaluation_uncached(cell, source)
     if cell.evaluate not in source.evaluations:
-        source.evaluations[cell.evaluate] = _evaluation(cell, source)
+        source.evaluations[cell.evaluate] = _build_evaluation_uncached(cell, source)
     return source.evaluations[cell.evaluate]
 
 
-def _evaluation(cell: _Declared, source: _Source) -> _Scaled:
+def _build_evaluation_uncached(cell: DeclaredCell, source: ExpansionContext) -> _ScaledEvaluation:
     """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
-    own = Layers(named_file("evaluations", cell.evaluate, cell.evaluate_where), drop=("about",))
+    own = LayeredConfig(read_experiment_file("evaluations", cell.evaluate, cell.evaluate_where), drop=("about",))
     forms = EVALUATION_CONFIGS
     kind = next((name for name in forms if own.has("kind") and name == own.get("kind")), None)
     if kind is None:
@@ -181,11 +191,13 @@ def _evaluation(cell: _Declared, source: _Source) -> _Scaled:
         raise ConfigError(f"{own.where('kind')}: kind: {problem}")
     form = forms[kind]
     names = {one.name for one in fields(form)}  # type: ignore[arg-type]  # a dataclass
-    added = {name: value for name, value in _OF_NO_SUBJECT.items() if name in names}
+    added = {name: value for name, value in _PLACEHOLDERS.items() if name in names}
 
-    def build(layers: Layers) -> Declaration:
-        return complete(layers, added).build(form, form.check).canonical()
+    def build(layers: LayeredConfig) -> Declaration:
+        return with_derived_settings(layers, added).build(form, form.check).canonical()
 
-    own = with_knobs(own, form)
-    paper, scaled, tuned = _scaled(own, cell.evaluation, with_view, build, source, (kind, cell.evaluate))
-    return scaled, _differences(paper, scaled, tuned, OF_EVALUATION)
+    own = with_defaults(own, form)
+    paper, scaled, tuned = _apply_changes_and_profile(
+        own, cell.evaluation, inline_evaluation_view, build, source, (kind, cell.evaluate)
+    )
+    return scaled, _replaced_settings(paper, scaled, tuned, EVALUATION_PREFIX)

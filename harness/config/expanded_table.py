@@ -6,14 +6,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from harness.config.table_file import OF_EVALUATION
+from harness.config.table_file import EVALUATION_PREFIX
 from harness.specs.base import Declaration, Run, Spec, Subject
 from harness.specs.pretraining import Pretrain
 from harness.specs.run_key import by_dotted_name, plain
 
 
 @dataclass(frozen=True)
-class Replaced:
+class ReplacedSetting:
     """A setting that a profile has changed: its dotted name, the paper's value, and the profile's value.
 
     `tuned` means that the profile sets this value only for certain cells.
@@ -26,7 +26,7 @@ class Replaced:
 
 
 @dataclass(frozen=True)
-class Member:
+class CellReplicate:
     """The runs for one seed of a cell: the training of an encoder, and its evaluation.
 
     A run can belong to several cells.
@@ -48,7 +48,7 @@ class Member:
     evaluation: Run
     evaluation_key: str
     declared: Declaration | None
-    replaced: tuple[Replaced, ...]
+    replaced: tuple[ReplacedSetting, ...]
     candidates: tuple[Run, ...] = ()
 
     @property
@@ -64,7 +64,7 @@ class Member:
     @property
     def settings(self) -> dict[str, Any]:
         """Return all settings of the encoder and of its evaluation, by dotted name."""
-        of_evaluation = by_dotted_name(plain(self.declared) or {}, OF_EVALUATION)
+        of_evaluation = by_dotted_name(plain(self.declared) or {}, EVALUATION_PREFIX)
         return {**dict(by_dotted_name(plain(self.subject))), **dict(of_evaluation)}
 
     @property
@@ -85,7 +85,7 @@ class Member:
 
 
 @dataclass(frozen=True)
-class Expansion:
+class ExpandedTable:
     """All cells and runs of a table, at the scale that a profile defines.
 
     Attributes:
@@ -104,7 +104,7 @@ class Expansion:
     profile: str
     seeds: tuple[int, ...]
     cells: tuple[str, ...]
-    members: tuple[Member, ...]
+    members: tuple[CellReplicate, ...]
     seeds_declared: int
     own: bool = False
     tuned_on: tuple[str, ...] | None = None
@@ -134,7 +134,7 @@ class Expansion:
         return {member.subject_key: member.subject for member in self.members}
 
 
-def training(trained: Sequence[Pretrain], members: Sequence[Member]) -> str:
+def describe_training(trained: Sequence[Pretrain], members: Sequence[CellReplicate]) -> str:
     """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
     epochs = sorted({subject.schedule.epochs for subject in trained})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
@@ -143,8 +143,8 @@ def training(trained: Sequence[Pretrain], members: Sequence[Member]) -> str:
         one.evaluation.data.dataset for one in members if one.evaluation.data.dataset not in datasets
     )
     on = f"{span} epochs on {' and '.join(datasets)}"
-    return f"{on}, evaluated on {_few(list(others))}" if others else on
+    return f"{on}, evaluated on {_abbreviate_names(list(others))}" if others else on
 
 
-def _few(names: Sequence[str]) -> str:
+def _abbreviate_names(names: Sequence[str]) -> str:
     return " and ".join(names) if len(names) < 3 else f"{names[0]} and {len(names) - 1} more"

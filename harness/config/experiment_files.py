@@ -5,15 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Literal
 
-from harness.config.yaml_document import Document, read_yaml
+from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import output_root, project_root, shown
+from harness.core.paths import display_path, output_root, project_root
 
 # the kinds of files in experiments/; each kind has its own folder, which is named like the kind
-Kind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]
+FileKind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]
 
-_ONE: dict[Kind, str] = {
+_SINGULAR: dict[FileKind, str] = {
     "recipes": "recipe",
     "evaluations": "evaluation",
     "profiles": "profile",
@@ -23,43 +23,45 @@ _ONE: dict[Kind, str] = {
 }
 
 
-def folder_of_kind(kind: Kind) -> Path:
+def folder_for_kind(kind: FileKind) -> Path:
     """Return experiments/<kind>; for imported encoders, it is below the folder to which results are written."""
     return (output_root() if kind == "imported" else project_root()) / "experiments" / kind
 
 
-def named_file(kind: Kind, name: str, where: str | None = None) -> Document:
+def read_experiment_file(kind: FileKind, name: str, where: str | None = None) -> YamlDocument:
     """Read experiments/<kind>/<name>.yaml; if there is no such file, the error suggests an existing name.
 
     `where` is the file and line that contain the name, or None if the user typed the name.
     """
-    folder = folder_of_kind(kind)
+    folder = folder_for_kind(kind)
     path = folder / f"{name}.yaml"
     if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
-        raise ConfigError(f"{where or shown(folder)}: {unknown_name_message(name, names_of(kind), _ONE[kind])}")
+        raise ConfigError(
+            f"{where or display_path(folder)}: {unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])}"
+        )
     return read_yaml(path)
 
 
-def read_with_bases(kind: Kind, name: str, where: str | None = None) -> tuple[Document, ...]:
+def read_with_bases(kind: FileKind, name: str, where: str | None = None) -> tuple[YamlDocument, ...]:
     """Read a file of experiments/, followed by the file that it `extends`, by the one that this one extends, and so on.
 
     `where` is the file and line that contain the name, or None if the user typed the name.
     """
-    document = named_file(kind, name, where)
+    document = read_experiment_file(kind, name, where)
     chain = {name: document}
     while (base := document.data.get("extends")) is not None:
         if not isinstance(base, str):
             raise document.error("extends", f"must be the name of one file in experiments/{kind}, not {base!r}")
         if base in chain:
-            raise document.error("extends", f"the {_ONE[kind]} '{base}' would extend itself")
-        document = chain[base] = named_file(kind, base, document.where("extends"))
+            raise document.error("extends", f"the {_SINGULAR[kind]} '{base}' would extend itself")
+        document = chain[base] = read_experiment_file(kind, base, document.where("extends"))
     return tuple(chain.values())
 
 
 def profile_names() -> list[str]:
-    return names_of("profiles")
+    return experiment_file_names("profiles")
 
 
-def names_of(kind: Kind) -> list[str]:
+def experiment_file_names(kind: FileKind) -> list[str]:
     """Return the names of all files of one kind in experiments/, such as all recipes."""
-    return sorted(path.stem for path in folder_of_kind(kind).glob("*.yaml"))
+    return sorted(path.stem for path in folder_for_kind(kind).glob("*.yaml"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
-from harness.config.yaml_document import Document
+from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.specs.own_method import SETTINGS
@@ -13,20 +13,20 @@ from harness.specs.own_method import SETTINGS
 T = TypeVar("T")
 
 
-class Layers:
+class LayeredConfig:
     """The values of a YAML file, some of which can be replaced by table cells and profiles.
 
     Error messages name the file and line that set the wrong value. Values are replaced but never modified in place, so
     a copy can share them with the original.
     """
 
-    def __init__(self, document: Document, drop: tuple[str, ...] = ()) -> None:
+    def __init__(self, document: YamlDocument, drop: tuple[str, ...] = ()) -> None:
         self._data = {name: value for name, value in document.data.items() if name not in drop}
         self._base = document
         self._where: dict[str, str] = {}
 
-    def copy(self) -> Layers:
-        other = Layers(self._base)
+    def copy(self) -> LayeredConfig:
+        other = LayeredConfig(self._base)
         other._data = self._data
         other._where = dict(self._where)
         return other
@@ -62,11 +62,11 @@ class Layers:
                 value = from_dict(type(target), value, key)
             except StructureError as error:
                 raise ConfigError(f"{where}: {error}") from None
-        self._data = _replaced(self._data, key.split("."), value)
+        self._data = _replace_nested(self._data, key.split("."), value)
         self._where = {k: v for k, v in self._where.items() if k != key and not k.startswith(f"{key}.")}
         self._where[key] = where
 
-    def include(self, key: str, document: Document, part: str = "") -> None:
+    def include(self, key: str, document: YamlDocument, part: str = "") -> None:
         """Replace the value of a key by the content of another file, or by a part of it.
 
         If the new value is wrong, the error message names the line in the file that contains the value.
@@ -84,7 +84,7 @@ class Layers:
             target = target[name]
         if last in target:
             raise ConfigError(f"{self.where(key)}: {key}: cannot be set here; it follows from the dataset or the table")
-        self._data = _replaced(self._data, key.split("."), value)
+        self._data = _replace_nested(self._data, key.split("."), value)
 
     def build(self, cls: type[T], check: Callable[[T], None]) -> T:
         try:
@@ -95,10 +95,10 @@ class Layers:
             raise ConfigError(f"{self.where(error.key)}: {error.key}: {error.problem}") from None
 
 
-def _replaced(data: Mapping[str, Any], names: Sequence[str], value: Any) -> dict[str, Any]:
+def _replace_nested(data: Mapping[str, Any], names: Sequence[str], value: Any) -> dict[str, Any]:
     """Return a copy of `data` in which the value at the path `names` is replaced."""
     first, *rest = names
-    return {**data, first: _replaced(data[first], rest, value) if rest else value}
+    return {**data, first: _replace_nested(data[first], rest, value) if rest else value}
 
 
 def _child(target: Any, name: str, key: str, where: str) -> Any:

@@ -20,20 +20,22 @@ from harness.specs.own_method import SETTINGS, Range, limits
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
 # arguments have another meaning, increase it here and in harness.specs.own_method.MethodSource.
-INTERFACE = 1
-COPY = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
-LARGEST = 1_000_000  # the largest allowed file size in bytes
+METHOD_INTERFACE_VERSION = 1
+METHOD_COPY_NAME = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
+MAX_METHOD_BYTES = 1_000_000  # the largest allowed file size in bytes
 
 # the content of the method files that this process has read, by SHA-256
-SOURCES: dict[str, bytes] = {}
+METHOD_SOURCES: dict[str, bytes] = {}
 
 _PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
-_ALLOWED = "a method may import only torch, the standard library, harness.methods and the packages in its `requires`"
+_IMPORT_RULE = (
+    "a method may import only torch, the standard library, harness.methods and the packages in its `requires`"
+)
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
 
 
 @dataclass(frozen=True, kw_only=True)
-class _Needs:
+class _DecoratorArguments:
     """The arguments of the decorator `harness.methods.method`."""
 
     predictor: bool
@@ -48,7 +50,7 @@ class _Needs:
         return 4 if self.predictor or self.target != "online" else 2
 
 
-class _MistakeError(ValueError):
+class _MethodFileError(ValueError):
     """Raised if a part of the file does not have the form that a method needs."""
 
     def __init__(self, node: ast.AST, problem: str) -> None:
@@ -56,32 +58,32 @@ class _MistakeError(ValueError):
         self.line = getattr(node, "lineno", 1)
 
 
-def method_settings(path: Path, shown: str) -> dict[str, Any]:
+def read_method_settings(path: Path, shown: str) -> dict[str, Any]:
     """Return the settings of a pretraining that follow from a method's file, by dotted name.
 
     `shown` is the name of the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """
     try:
-        source = read_bounded(path, LARGEST)
+        source = read_bounded(path, MAX_METHOD_BYTES)
         tree = ast.parse(source)
-        function, needs = _declared(tree)
+        function, needs = _find_method(tree)
         _check_imports(tree, function, needs)
-        settings = dict(_settings(function, needs))
+        settings = dict(_read_parameters(function, needs))
         _check_ranges(function, needs, settings)
     except OSError as error:
         raise ConfigError(f"{shown}: cannot be read ({error.strerror})") from None
-    except _MistakeError as error:
+    except _MethodFileError as error:
         raise ConfigError(f"{shown}:{error.line}: {error}") from None
     except SyntaxError as error:
         raise ConfigError(f"{shown}:{error.lineno or 1}: is not valid Python: {error.msg}") from None
     except (ValueError, RecursionError) as error:  # the file is too large, is not text, or nests too deeply
         raise ConfigError(f"{shown}: {error}") from None
     sha256 = hashlib.sha256(source).hexdigest()
-    SOURCES[sha256] = source
+    METHOD_SOURCES[sha256] = source
     ranges = {"bounds": needs.bounds or {}, "loss_range": needs.loss_range}
     return {
         "objective.name": "own",
-        "objective.method": {"interface": INTERFACE, "name": function.name, "sha256": sha256, **ranges},
+        "objective.method": {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256, **ranges},
         SETTINGS: settings,
         "objective.predictor": needs.predictor,
         "objective.target": needs.target,
@@ -95,22 +97,22 @@ def method_settings(path: Path, shown: str) -> dict[str, Any]:
     }
 
 
-def read_copy(path: Path, sha256: str) -> bytes:
+def read_method_copy(path: Path, sha256: str) -> bytes:
     """Return the content of a method's file in the folder of a run; raise ConfigError if it is not the planned file."""
     try:
-        source = read_bounded(path, LARGEST)
+        source = read_bounded(path, MAX_METHOD_BYTES)
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path}, the method of this run, cannot be read: {error}") from None
     if hashlib.sha256(source).hexdigest() != sha256:
         raise ConfigError(f"{path} is not the file with which this run was planned; edit your own file instead")
-    SOURCES[sha256] = source
+    METHOD_SOURCES[sha256] = source
     return source
 
 
-def check_packages(source: bytes, path: Path) -> None:
+def check_required_packages(source: bytes, path: Path) -> None:
     """Raise ConfigError unless every package that a method imports is installed here in the version that it pins."""
     tree, pinned = ast.parse(source), set()
-    for pin in _declared(tree)[1].requires:
+    for pin in _find_method(tree)[1].requires:
         name, _, version = pin.partition("==")
         found = next(iter(metadata.distributions(name=name)), None)
         # as for pip, 0.26.0 also stands for builds such as 0.26.0+cpu
@@ -121,20 +123,20 @@ def check_packages(source: bytes, path: Path) -> None:
     packages = metadata.packages_distributions() if pinned else {}
     for node, name in _other_imports(tree):
         if pinned.isdisjoint(packages.get(name.partition(".")[0], ())):
-            raise ConfigError(f"{path}:{node.lineno}: imports {name}; {_ALLOWED}")
+            raise ConfigError(f"{path}:{node.lineno}: imports {name}; {_IMPORT_RULE}")
 
 
-def _check_imports(tree: ast.Module, function: ast.FunctionDef, needs: _Needs) -> None:
+def _check_imports(tree: ast.Module, function: ast.FunctionDef, needs: _DecoratorArguments) -> None:
     """Check that the file names all code of the method, because the run's key contains only the hash of this file.
 
-    Only an installed package says which modules it has. `check_packages` checks this, so that reports need none.
+    Only an installed package says which modules it has. `check_required_packages` checks this, so that reports need none.
     """
     for pin in needs.requires:
         if not _PIN.fullmatch(pin):
-            raise _MistakeError(function, f"requires: '{pin}' must name one version, such as einops==0.8.0")
+            raise _MethodFileError(function, f"requires: '{pin}' must name one version, such as einops==0.8.0")
     for node, name in _other_imports(tree):
         if not needs.requires or name.partition(".")[0] in ("", "harness"):
-            raise _MistakeError(node, f"imports {name}; {_ALLOWED}")
+            raise _MethodFileError(node, f"imports {name}; {_IMPORT_RULE}")
 
 
 def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
@@ -151,7 +153,7 @@ def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
                 yield node, name
 
 
-def _declared(tree: ast.Module) -> tuple[ast.FunctionDef, _Needs]:
+def _find_method(tree: ast.Module) -> tuple[ast.FunctionDef, _DecoratorArguments]:
     """Return the function with the decorator `@method(...)`, and the arguments of the decorator."""
     found = [
         (function, call)
@@ -162,52 +164,54 @@ def _declared(tree: ast.Module) -> tuple[ast.FunctionDef, _Needs]:
     ]
     if len(found) != 1:
         problem = f"has {len(found)} functions with the decorator @method(predictor=..., target=...), but needs one"
-        raise _MistakeError(tree, problem)
+        raise _MethodFileError(tree, problem)
     function, call = found[0]
     if call.args:
-        raise _MistakeError(call, "@method takes its arguments by name: predictor=..., target=...")
-    return function, _typed(_Needs, {str(one.arg): _literal(one.value) for one in call.keywords}, call, "")
+        raise _MethodFileError(call, "@method takes its arguments by name: predictor=..., target=...")
+    return function, _convert_literal(
+        _DecoratorArguments, {str(one.arg): _literal(one.value) for one in call.keywords}, call, ""
+    )
 
 
-def _settings(function: ast.FunctionDef, needs: _Needs) -> Iterator[tuple[str, Any]]:
+def _read_parameters(function: ast.FunctionDef, needs: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
     """Yield the name and default of each parameter that is a setting; the first parameters are the tensors."""
     told = function.args
     placed = [*told.posonlyargs, *told.args]
     tensors = len(placed) - len(told.defaults)
     if tensors != needs.tensors or None in told.kw_defaults or told.vararg or told.kwarg:
         problem = f"{function.name} must have {needs.tensors} parameters without default for the views"
-        raise _MistakeError(function, f"{problem}, followed only by settings with defaults")
+        raise _MethodFileError(function, f"{problem}, followed only by settings with defaults")
     defaults = [one for one in (*told.defaults, *told.kw_defaults) if one is not None]
     for parameter, default in zip([*placed[tensors:], *told.kwonlyargs], defaults, strict=True):
         kind = parameter.annotation.id if isinstance(parameter.annotation, ast.Name) else ""
         if kind not in _TYPES:
-            raise _MistakeError(parameter, f"{parameter.arg} needs one of the types {', '.join(_TYPES)}")
-        yield parameter.arg, _typed(_TYPES[kind], _literal(default), parameter, parameter.arg)
+            raise _MethodFileError(parameter, f"{parameter.arg} needs one of the types {', '.join(_TYPES)}")
+        yield parameter.arg, _convert_literal(_TYPES[kind], _literal(default), parameter, parameter.arg)
 
 
-def _check_ranges(function: ast.FunctionDef, needs: _Needs, settings: dict[str, Any]) -> None:
+def _check_ranges(function: ast.FunctionDef, needs: _DecoratorArguments, settings: dict[str, Any]) -> None:
     """Check that no range is empty, and that only settings which are numbers have bounds."""
     numbers, bounds = [name for name, default in settings.items() if type(default) in (int, float)], needs.bounds or {}
     for name in bounds:
         if name not in numbers:
-            raise _MistakeError(function, f"bounds: {unknown_name_message(name, numbers, 'numeric setting')}")
+            raise _MethodFileError(function, f"bounds: {unknown_name_message(name, numbers, 'numeric setting')}")
     for allowed in (needs.loss_range, *bounds.values()):
         low, high = limits(allowed)
         if low > high or math.inf in allowed or -math.inf in allowed:
-            raise _MistakeError(function, f"{allowed} must be (lowest, highest), with None for no limit")
+            raise _MethodFileError(function, f"{allowed} must be (lowest, highest), with None for no limit")
 
 
 def _literal(node: ast.expr) -> Any:
     try:
         return ast.literal_eval(node)
     except ValueError:
-        raise _MistakeError(
+        raise _MethodFileError(
             node, f"{ast.unparse(node)} must be a plain value, because it is read, not executed"
         ) from None
 
 
-def _typed(cls: type, value: object, node: ast.AST, key: str) -> Any:
+def _convert_literal(cls: type, value: object, node: ast.AST, key: str) -> Any:
     try:
         return from_dict(cls, value, key)
     except StructureError as error:
-        raise _MistakeError(node, str(error)) from None
+        raise _MethodFileError(node, str(error)) from None

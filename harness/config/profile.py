@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, fields, make_dataclass
 from functools import cache
 from typing import Any
 
-from harness.config.experiment_files import named_file, names_of, read_with_bases
-from harness.config.layered_config import Layers
-from harness.config.yaml_document import Document, read_as
+from harness.config.experiment_files import experiment_file_names, read_experiment_file, read_with_bases
+from harness.config.layered_config import LayeredConfig
+from harness.config.yaml_document import YamlDocument, document_to_dataclass
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS
@@ -17,7 +17,7 @@ from harness.specs.kinds import EVALUATION_CONFIGS
 
 
 @dataclass(frozen=True, kw_only=True)
-class FieldMap:
+class SettingConversion:
     """How a profile converts one setting from the paper's scale to its own scale.
 
     Exactly one of `value`, `table`, `relative`, `factor` and `complement` is set. If the setting is a list, `value`
@@ -66,35 +66,35 @@ class ProfileFile:
     description: str
     machine: str
     extends: str | None = None
-    own: dict[str, dict[str, FieldMap]] = field(default_factory=dict)
+    own: dict[str, dict[str, SettingConversion]] = field(default_factory=dict)
     untrained: bool = False  # whether to evaluate the untrained encoder too, for the footer of each table
     stand_ins: bool = False
     tuned_on: tuple[str, ...] | None = None
     notes: dict[str, str] = field(default_factory=dict)
 
-    def section(self, kind: str) -> dict[str, FieldMap]:
+    def section(self, kind: str) -> dict[str, SettingConversion]:
         """Return how the profile converts the settings of a kind of run, by dotted key."""
-        maps: dict[str, FieldMap] = getattr(self, kind)
+        maps: dict[str, SettingConversion] = getattr(self, kind)
         return maps
 
 
-def read_profile(name: str) -> tuple[ProfileFile, Document]:
+def read_profile(name: str) -> tuple[ProfileFile, YamlDocument]:
     """Read a profile, without the profiles that it extends."""
-    document = named_file("profiles", name)
+    document = read_experiment_file("profiles", name)
     return _parse_profile(document), document
 
 
-def with_bases(name: str) -> tuple[tuple[ProfileFile, Document], ...]:
+def read_profile_chain(name: str) -> tuple[tuple[ProfileFile, YamlDocument], ...]:
     """Read a profile, followed by the profile that it extends, by the one that this one extends, and so on."""
     return tuple((_parse_profile(document), document) for document in read_with_bases("profiles", name))
 
 
-def _parse_profile(document: Document) -> ProfileFile:
+def _parse_profile(document: YamlDocument) -> ProfileFile:
     kinds = ("pretrain", *EVALUATION_CONFIGS)
-    parsed = read_as(_with_sections(kinds), document)
+    parsed = document_to_dataclass(_profile_class(kinds), document)
     sections = {kind: parsed.section(kind) for kind in kinds}
     for own, maps in parsed.own.items():
-        if own not in (known := [*names_of("recipes"), *names_of("evaluations")]):
+        if own not in (known := [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]):
             raise document.error(f"own.{own}", unknown_name_message(own, known, "recipe or evaluation"))
         sections[f"own.{own}"] = maps
     for section, maps in sections.items():
@@ -108,13 +108,15 @@ def _parse_profile(document: Document) -> ProfileFile:
 
 
 @cache
-def _with_sections(kinds: tuple[str, ...]) -> type[ProfileFile]:
+def _profile_class(kinds: tuple[str, ...]) -> type[ProfileFile]:
     """Return a dataclass that describes a profile with a section for each of the given kinds of run."""
-    sections: list[Any] = [(kind, dict[str, FieldMap], field(default_factory=dict)) for kind in kinds]
+    sections: list[Any] = [(kind, dict[str, SettingConversion], field(default_factory=dict)) for kind in kinds]
     return make_dataclass("Profile", sections, bases=(ProfileFile,), frozen=True, kw_only=True)
 
 
-def scale(layers: Layers, own: Layers, maps: Mapping[str, Sequence[tuple[FieldMap, str]]], kind: str) -> set[str]:
+def apply_profile(
+    layers: LayeredConfig, own: LayeredConfig, maps: Mapping[str, Sequence[tuple[SettingConversion, str]]], kind: str
+) -> set[str]:
     """Convert each value in `layers` to the profile's scale, by the first conversion that applies to the cell.
 
     Return the keys of the settings whose conversion would not apply without the cell's changes.
@@ -142,20 +144,20 @@ def scale(layers: Layers, own: Layers, maps: Mapping[str, Sequence[tuple[FieldMa
         if key == "data.dataset" and value in DATASETS and DATASETS[value].own:
             continue  # profiles replace the paper's datasets, but not a dataset of the user
         if value is not None or how.value is not None:
-            layers.set(key, _carried(value, own.get(key), how, f"{where}: {key}"), where)
+            layers.set(key, _convert_value(value, own.get(key), how, f"{where}: {key}"), where)
     return tuned
 
 
-def _applies(how: FieldMap, values: Layers) -> bool:
+def _applies(how: SettingConversion, values: LayeredConfig) -> bool:
     return all(values.get(name) == wanted for name, wanted in how.when.items())
 
 
-def _carried(value: Any, baseline: Any, how: FieldMap, where: str) -> Any:
+def _convert_value(value: Any, baseline: Any, how: SettingConversion, where: str) -> Any:
     """Convert a cell's value to the profile's scale; `baseline` is the recipe's value without the cell's changes."""
     if how.value is not None:
         return how.value
     if isinstance(value, list):
-        return [_carried(item, None, how, where) for item in value]
+        return [_convert_value(item, None, how, where) for item in value]
     if how.table is not None:
         if not isinstance(value, Hashable) or value not in how.table:
             raise ConfigError(f"{where}: `table` has no entry for {value!r}")

@@ -10,30 +10,28 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.expanded_table import Expansion, Member, Replaced
+from harness.config.expanded_table import CellReplicate, ExpandedTable, ReplacedSetting
 from harness.specs.base import Run, Spec, Subject, changed
 from harness.specs.run_key import by_dotted_name, plain, run_key
 
 # this note is shown below tables that were made from a rehearsal
-_SAID = (Replaced("rehearsal", None, "a few updates on a part of the images"),)
-_LENGTHS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeless_points")
-_NAMES = ("seed", "subject", "candidates")
+_REHEARSAL_NOTE = (ReplacedSetting("rehearsal", None, "a few updates on a part of the images"),)
+_LENGTH_SETTINGS = ("epochs", "warmup_epochs", "steps", "warmup_steps", "hopeless_points")
+_IDENTITY_SETTINGS = ("seed", "subject", "candidates")
 
 
-def rehearsed(expansions: Sequence[Expansion]) -> list[Expansion]:
+def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
     """Return the same tables, in which every run is replaced by a short run that stands for it."""
     subjects: dict[str, Subject] = {}
     evaluations: dict[str, tuple[Run, tuple[Run, ...]]] = {}
 
-    def twin(member: Member) -> Member:
-        subject = subjects.setdefault(_form(member.subject), member.subject.shortened())
+    def twin(member: CellReplicate) -> CellReplicate:
+        subject = subjects.setdefault(_rehearsal_signature(member.subject), member.subject.shortened())
         key = run_key(subject)
         evaluation, candidates = member.evaluation.shortened(), member.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
         if member.evaluation_key != member.subject_key:
-            form = (
-                f"{subject.kind} {subject.architecture} {_form(member.evaluation)} {list(map(_form, candidates[:1]))}"
-            )
+            form = f"{subject.kind} {subject.architecture} {_rehearsal_signature(member.evaluation)} {list(map(_rehearsal_signature, candidates[:1]))}"
             short = _short_evaluation(member.evaluation, member.candidates, key)
             evaluation, candidates = evaluations.setdefault(form, short)
         return replace(
@@ -43,13 +41,13 @@ def rehearsed(expansions: Sequence[Expansion]) -> list[Expansion]:
             evaluation=evaluation,
             evaluation_key=run_key(evaluation),
             candidates=candidates,
-            replaced=_SAID,
+            replaced=_REHEARSAL_NOTE,
         )
 
     return [replace(one, members=tuple(map(twin, one.members))) for one in expansions]
 
 
-def stand_ins(short: Sequence[Expansion], real: Sequence[Expansion]) -> dict[str, str]:
+def map_short_to_full_keys(short: Sequence[ExpandedTable], real: Sequence[ExpandedTable]) -> dict[str, str]:
     """Map the key of each short run to the key of one of the full runs that it replaces."""
     found: dict[str, str] = {}
     for one, other in zip(short, real, strict=True):
@@ -59,19 +57,25 @@ def stand_ins(short: Sequence[Expansion], real: Sequence[Expansion]) -> dict[str
     return found
 
 
-def _form(spec: Spec) -> str:
+def _rehearsal_signature(spec: Spec) -> str:
     """Return a text that is equal for two runs if a single short run can test both.
 
     The text contains the settings of the run, except its length, its seed and the keys of other runs. Of a
     floating-point setting, the text says only whether its value is 0.
     """
     told = by_dotted_name(plain(spec))
-    return json.dumps([(name, _kind(value)) for name, value in told if name.split(".")[-1] not in _LENGTHS + _NAMES])
+    return json.dumps(
+        [
+            (name, _reduce_floats(value))
+            for name, value in told
+            if name.split(".")[-1] not in _LENGTH_SETTINGS + _IDENTITY_SETTINGS
+        ]
+    )
 
 
-def _kind(value: Any) -> Any:
+def _reduce_floats(value: Any) -> Any:
     if isinstance(value, list):
-        return [_kind(one) for one in value]
+        return [_reduce_floats(one) for one in value]
     return value != 0 if isinstance(value, float) else value
 
 

@@ -16,7 +16,7 @@ RUNG_METRICS = {"knn.valid.top1": "pretrain.knn_valid", "knn.valid.top5": "pretr
 
 
 @dataclass(frozen=True, kw_only=True)
-class Search:
+class SearchConfig:
     """How the combinations of a sweep are chosen, if they are not listed by the user.
 
     Attributes:
@@ -52,7 +52,7 @@ class Search:
 
 
 @dataclass(frozen=True)
-class Range:
+class SearchRange:
     """A range from which the values of a setting are drawn.
 
     form: `log` if all ratios are equally likely, `linear` if all differences are; `int` is `linear` for whole numbers.
@@ -66,35 +66,35 @@ class Range:
 
     def value(self, drawn: float) -> float | int:
         """Return the value of the setting for a drawn number, which is rounded to three digits."""
-        return round(1 - rounded(drawn), 12) if self.complement else rounded(drawn)
+        return round(1 - round_to_three_digits(drawn), 12) if self.complement else round_to_three_digits(drawn)
 
     def drawn(self, value: float) -> float:
         """Return the number that was drawn for a value of the setting, inside the range despite rounding."""
         return min(max(1 - value if self.complement else value, self.low), self.high)
 
 
-def space(over: Mapping[str, Any]) -> dict[str, Range | list[Any]]:
+def parse_search_space(over: Mapping[str, Any]) -> dict[str, SearchRange | list[Any]]:
     """Return the range or the list of values of each setting; raise ConfigError if there is nothing to choose."""
-    found = {setting: _dimension(setting, told) for setting, told in over.items()}
+    found = {setting: _parse_dimension(setting, told) for setting, told in over.items()}
     if not found:
         raise ConfigError("a search needs at least one range", "add --over optimizer.base_lr=log:0.05:1")
     return found
 
 
-def _dimension(setting: str, told: Any) -> Range | list[Any]:
+def _parse_dimension(setting: str, told: Any) -> SearchRange | list[Any]:
     if isinstance(told, list) and len(told) > 1:
         return told
     read = _RANGE.fullmatch(told) if isinstance(told, str) else None
     if read is not None:
         low, high = float(read[3]), float(read[4])
         if low < high and (low > 0 or read[2] != "log"):
-            return Range(read[2], low, high, complement=read[1] is not None)
+            return SearchRange(read[2], low, high, complement=read[1] is not None)
     typed = ",".join(map(str, told)) if isinstance(told, list) else told
     forms = "log:0.05:1, linear:0:0.5, int:2:8 or 1-log:0.001:0.1, or several values separated by commas"
     raise ConfigError(f"--over {setting}={typed}: must be a range with the lower end first, such as {forms}")
 
 
-def rounded(value: float) -> float | int:
+def round_to_three_digits(value: float) -> float | int:
     """Round a value to three digits, so that tables show the value that is used; whole numbers become integers."""
     found = float(f"{value:.3g}")
     return int(found) if found.is_integer() else found

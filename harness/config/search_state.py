@@ -9,35 +9,37 @@ from typing import TypeVar
 from harness.config.sweep_file import sweep_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
-from harness.core.paths import shown
+from harness.core.paths import display_path
 
 T = TypeVar("T")
 
 
-def stopped_file(name: str, profile: str) -> Path:
+def stopped_trainings_path(name: str, profile: str) -> Path:
     """Return the path of the file that lists the trainings which a search has stopped early."""
     return sweep_folder(name) / profile / "stopped.json"
 
 
-def stopped_early(name: str, profile: str) -> dict[str, int]:
+def read_stopped_trainings(name: str, profile: str) -> dict[str, int]:
     """Return after how many updates a search has stopped trainings, by the key of the training."""
-    return _state_of_search(stopped_file(name, profile), dict[str, int])
+    return _read_search_state(stopped_trainings_path(name, profile), dict[str, int])
 
 
-def elapsed_file(name: str, profile: str) -> Path:
+def elapsed_hours_path(name: str, profile: str) -> Path:
     """Return the path of the file that says how long a search has taken."""
     return sweep_folder(name) / profile / "elapsed_hours.json"
 
 
-def elapsed_hours(name: str, profile: str) -> float:
+def read_elapsed_hours(name: str, profile: str) -> float:
     """Return for how many hours runs of a search were executed, without the time in which it was interrupted."""
-    return _state_of_search(elapsed_file(name, profile), float)
+    return _read_search_state(elapsed_hours_path(name, profile), float)
 
 
-def _state_of_search(path: Path, form: type[T]) -> T:
+def _read_search_state(path: Path, form: type[T]) -> T:
     try:
         return from_dict(form, json.loads(path.read_bytes()))
     except FileNotFoundError:
         return form()
     except ValueError as error:
-        raise ConfigError(f"{shown(path)} is damaged ({error}); delete it, and the search writes it again") from None
+        raise ConfigError(
+            f"{display_path(path)} is damaged ({error}); delete it, and the search writes it again"
+        ) from None

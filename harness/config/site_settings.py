@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from harness.config.yaml_document import Document, read_as, read_yaml
+from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import output_root, project_root, shown
+from harness.core.paths import display_path, output_root, project_root
 
-VARIABLES = {
+SITE_VARIABLES = {
     "home": "HARNESS_HOME",
     "data": "HARNESS_DATA",
     "experiments": "HARNESS_EXPERIMENTS",
@@ -25,8 +25,8 @@ VARIABLES = {
     "threads": "HARNESS_THREADS",
     "gpu_share": "HARNESS_GPU_SHARE",
 }
-_SHARED = ("home", "data", "experiments")
-_NAMED = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
+_SHARED_FOLDERS = ("home", "data", "experiments")
+_VARIABLE_REFERENCE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,7 +48,7 @@ class SiteFile:
 
 
 @dataclass(frozen=True)
-class Setting:
+class SiteSetting:
     """The value of a setting as text, and where it was set: in an environment variable, or in a line of a file."""
 
     key: str
@@ -56,21 +56,21 @@ class Setting:
     by: str
 
     def error(self, problem: str) -> ConfigError:
-        variable = self.by == VARIABLES[self.key]
+        variable = self.by == SITE_VARIABLES[self.key]
         return ConfigError(f"{self.by}={self.text}: {problem}" if variable else f"{self.by}: {self.key}: {problem}")
 
 
-def settings() -> dict[str, Setting]:
+def read_site_settings() -> dict[str, SiteSetting]:
     """Return all settings that were made, by name; environment variables override the file that HARNESS_SITE names."""
     named = os.environ.get("HARNESS_SITE")
-    values = _from_file(_path(named)) if named else {}
-    for key, variable in VARIABLES.items():
+    values = _read_site_file(_site_file_path(named)) if named else {}
+    for key, variable in SITE_VARIABLES.items():
         if text := os.environ.get(variable):  # `make` passes an empty text for each variable that is not set
-            values[key] = Setting(key, text, variable)
+            values[key] = SiteSetting(key, text, variable)
     return values
 
 
-def _path(named: str) -> Path:
+def _site_file_path(named: str) -> Path:
     """Return the file that HARNESS_SITE names, either by its path or as the name of a site in cluster/sites."""
     if "/" in named or named.endswith(".yaml"):
         path = Path(named)
@@ -81,30 +81,30 @@ def _path(named: str) -> Path:
     path = folder / f"{named}.yaml"
     if not path.is_file():
         known = sorted(one.stem for one in folder.glob("*.yaml"))
-        raise ConfigError(f"HARNESS_SITE={named}: {shown(folder)}: {unknown_name_message(named, known, 'site')}")
+        raise ConfigError(f"HARNESS_SITE={named}: {display_path(folder)}: {unknown_name_message(named, known, 'site')}")
     return path
 
 
-def _from_file(path: Path) -> dict[str, Setting]:
+def _read_site_file(path: Path) -> dict[str, SiteSetting]:
     document = read_yaml(path)
-    read = vars(read_as(SiteFile, document))
-    return {key: _checked(document, key, value) for key, value in read.items() if value is not None}
+    read = vars(document_to_dataclass(SiteFile, document))
+    return {key: _check_setting(document, key, value) for key, value in read.items() if value is not None}
 
 
-def _checked(document: Document, key: str, value: Any) -> Setting:
-    text = _with_variables(document, key, value) if isinstance(value, str) else str(value)
+def _check_setting(document: YamlDocument, key: str, value: Any) -> SiteSetting:
+    text = _substitute_variables(document, key, value) if isinstance(value, str) else str(value)
     if not text:
         raise document.error(key, "must not be empty; leave the line out")
-    if key in _SHARED and not Path(text).is_absolute():
+    if key in _SHARED_FOLDERS and not Path(text).is_absolute():
         raise document.error(key, f"must be an absolute path that is valid on every node, not '{text}'")
     if key == "tracking_uri" and _holds_password(text):
         remedy = "set MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD, or PGPASSWORD, in the environment instead"
         raise document.error(key, f"must not contain a password; {remedy}")
-    return Setting(key, text, document.where(key))
+    return SiteSetting(key, text, document.where(key))
 
 
-def _with_variables(document: Document, key: str, text: str) -> str:
-    if "$" in _NAMED.sub("", text):
+def _substitute_variables(document: YamlDocument, key: str, text: str) -> str:
+    if "$" in _VARIABLE_REFERENCE.sub("", text):
         raise document.error(key, "a $ must start a variable in braces, such as ${USER}")
 
     def value(found: re.Match[str]) -> str:
@@ -113,7 +113,7 @@ def _with_variables(document: Document, key: str, text: str) -> str:
             raise document.error(key, f"{name} is not set in the environment")
         return os.environ[name]
 
-    return _NAMED.sub(value, text)
+    return _VARIABLE_REFERENCE.sub(value, text)
 
 
 def _holds_password(uri: str) -> bool:
@@ -126,20 +126,20 @@ def _holds_password(uri: str) -> bool:
 
 def home_folder() -> Path:
     """Return HARNESS_HOME, the folder that contains all runs and results."""
-    return folder_of(settings().get("home")) or (output_root() / ".harness").resolve()
+    return resolve_folder(read_site_settings().get("home")) or (output_root() / ".harness").resolve()
 
 
 def data_folder() -> Path:
     """Return HARNESS_DATA, the folder that contains the prepared datasets."""
-    return folder_of(settings().get("data")) or (home_folder() / "data").resolve()
+    return resolve_folder(read_site_settings().get("data")) or (home_folder() / "data").resolve()
 
 
 def experiments_folder() -> Path:
     """Return HARNESS_EXPERIMENTS, the folder that contains the user's own experiments."""
-    return folder_of(settings().get("experiments")) or home_folder() / "experiments"
+    return resolve_folder(read_site_settings().get("experiments")) or home_folder() / "experiments"
 
 
-def folder_of(setting: Setting | None) -> Path | None:
+def resolve_folder(setting: SiteSetting | None) -> Path | None:
     """Return the folder that a setting names; None if the setting was not made."""
     if setting is None:
         return None

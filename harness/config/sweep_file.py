@@ -10,15 +10,15 @@ from typing import Any, Literal
 
 import yaml
 
-from harness.config.search_space import Search
+from harness.config.search_space import SearchConfig
 from harness.config.site_settings import experiments_folder
 from harness.config.table_file import table_ids
-from harness.config.yaml_document import Document, read_as, read_yaml
+from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.atomic_write import write_user_file
 
-DECLARATION = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
+SWEEP_FILE_NAME = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
 # the command-line option that corresponds to each key of a declaration
-OPTIONS = {
+SWEEP_OPTIONS = {
     "sweep": "--name",
     "recipe": "RECIPE",
     "encoders": "ENCODER",
@@ -77,7 +77,7 @@ class SweepFile:
     set: dict[str, Any] = field(default_factory=dict)
     values: Literal["profile", "paper"] = "profile"
     test: Literal["chosen", "all"] = "chosen"
-    search: Search | None = None
+    search: SearchConfig | None = None
 
     def text(self) -> str:
         """Return the content of the YAML file that declares this sweep; settings with default values are left out."""
@@ -87,7 +87,7 @@ class SweepFile:
 
 
 @dataclass(frozen=True)
-class SweepDocument(Document):
+class SweepDocument(YamlDocument):
     """The document of a sweep, which also finds the lines that set the values of the sweep's cells.
 
     `typed` means that the sweep was typed as a command; error messages then name an option instead of a line.
@@ -101,12 +101,12 @@ class SweepDocument(Document):
         places += ["beside"] if _RECIPE_OF_CELL.fullmatch(key) else []
         places += ["data"] if setting.endswith("data.dataset") else ["encoders"] if key == "recipe" else []
         place = next((one for one in places if one in self.lines), key)
-        return OPTIONS.get(place.partition(".")[0], "harness sweep") if self.typed else super().where(place)
+        return SWEEP_OPTIONS.get(place.partition(".")[0], "harness sweep") if self.typed else super().where(place)
 
 
 def sweep_names() -> list[str]:
     """Return the names of the user's own sweeps."""
-    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{DECLARATION}"))
+    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{SWEEP_FILE_NAME}"))
 
 
 def sweep_folder(name: str) -> Path:
@@ -114,16 +114,16 @@ def sweep_folder(name: str) -> Path:
     return experiments_folder() / name
 
 
-def declaration(name: str) -> Path:
+def sweep_file_path(name: str) -> Path:
     """Return the path of the file that declares a sweep."""
-    return sweep_folder(name) / DECLARATION
+    return sweep_folder(name) / SWEEP_FILE_NAME
 
 
 def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDocument]:
     """Read the declaration of a sweep from a file, or from the text `typed`, which the command line has composed."""
     read = read_yaml(path, typed)
     document = SweepDocument(read.path, read.data, read.lines, typed=typed is not None)
-    sweep = read_as(SweepFile, document)
+    sweep = document_to_dataclass(SweepFile, document)
     if not _NAME.fullmatch(sweep.sweep) or sweep.sweep in (*table_ids(), "tables", "figures", "sweeps"):
         problem = "is the name of a table, or contains something other than letters, digits and _ . + -"
         raise document.error("sweep", f"'{sweep.sweep}' {problem}; choose another name")
@@ -139,18 +139,18 @@ def write_sweep(sweep: SweepFile, methods: Iterable[Path]) -> None:
     folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
     for path in methods:
         write_user_file(folder / path.name, path.read_bytes(), remedy)
-    write_user_file(folder / DECLARATION, sweep.text().encode(), remedy)
+    write_user_file(folder / SWEEP_FILE_NAME, sweep.text().encode(), remedy)
 
 
-def method_files(sweep: SweepFile, document: Document) -> list[Path]:
+def method_files(sweep: SweepFile, document: YamlDocument) -> list[Path]:
     """Return the paths of the files of a sweep's own methods; raise ConfigError if two files have the same name."""
-    named = [*filter(None, [sweep.method]), *filter(is_method, sweep.beside)]
+    named = [*filter(None, [sweep.method]), *filter(is_method_file, sweep.beside)]
     found = {Path(name).name: document.path.parent / name for name in named}
     if len(found) < len(named):
         raise document.error("beside", "names two files with the same name, or a file twice; rename one of them")
     return list(found.values())
 
 
-def is_method(name: str) -> bool:
+def is_method_file(name: str) -> bool:
     """Return whether a row of a sweep comes from the file of an own method, and not from a recipe."""
     return name.endswith(".py")

@@ -9,33 +9,33 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from harness.config.method_file import method_settings
-from harness.config.search_space import rounded
-from harness.config.sweep_file import SweepFile, declaration, is_method, read_sweep, sweep_names
-from harness.config.table_file import OF_EVALUATION, Cell, TableFile, read_table, table_ids
-from harness.config.yaml_document import Document
-from harness.core.paths import shown
+from harness.config.method_file import read_method_settings
+from harness.config.search_space import round_to_three_digits
+from harness.config.sweep_file import SweepFile, is_method_file, read_sweep, sweep_file_path, sweep_names
+from harness.config.table_file import EVALUATION_PREFIX, CellEntry, TableFile, read_table_file, table_ids
+from harness.config.yaml_document import YamlDocument
+from harness.core.paths import display_path
 from harness.specs.own_method import SETTINGS
 
 _NUMBER = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(log|linear):{_NUMBER}:{_NUMBER}:(\d{{1,4}})")
-MOST_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
+MAX_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
 
 
-def declared_names() -> list[str]:
+def table_and_sweep_names() -> list[str]:
     """Return the ids of the papers' tables for which runs are declared, followed by the names of all sweeps."""
     return [*table_ids(), *sweep_names()]
 
 
-def read_declaration(name: str) -> tuple[TableFile, Document]:
+def read_table_or_sweep(name: str) -> tuple[TableFile, YamlDocument]:
     """Read which runs a table needs; `name` is the id of one of the papers' tables, or the name of a sweep."""
-    path = declaration(name)
-    return as_table(*read_sweep(path)) if path.is_file() else read_table(name)
+    path = sweep_file_path(name)
+    return sweep_to_table(*read_sweep(path)) if path.is_file() else read_table_file(name)
 
 
-def as_table(sweep: SweepFile, document: Document) -> tuple[TableFile, Document]:
+def sweep_to_table(sweep: SweepFile, document: YamlDocument) -> tuple[TableFile, YamlDocument]:
     """Return a sweep in the form of a table, which has a cell for each combination of values."""
-    data = {} if sweep.data is None else {"data.dataset": sweep.data, f"{OF_EVALUATION}data.dataset": sweep.data}
+    data = {} if sweep.data is None else {"data.dataset": sweep.data, f"{EVALUATION_PREFIX}data.dataset": sweep.data}
     table = TableFile(
         table=sweep.sweep,
         question="",
@@ -43,35 +43,35 @@ def as_table(sweep: SweepFile, document: Document) -> tuple[TableFile, Document]
         seeds=tuple(range(sweep.first_seed, sweep.first_seed + sweep.seeds)),
         evaluate=sweep.evaluate,
         set={**data, **{name: value for name, value in sweep.set.items() if not name.startswith(SETTINGS)}},
-        cells=(*_cells(sweep, document), *_beside(sweep, document)),
+        cells=(*_swept_cells(sweep, document), *_comparison_cells(sweep, document)),
         values=sweep.values,
     )
     return table, document
 
 
-def _method(sweep: SweepFile, document: Document) -> dict[str, Any]:
+def _own_method_settings(sweep: SweepFile, document: YamlDocument) -> dict[str, Any]:
     """Return the settings that follow from the sweep's own method, with the values of the method's own settings."""
     settings = {}
     if sweep.method is not None:
         path = document.path.parent / sweep.method
-        settings = method_settings(path, shown(path))
+        settings = read_method_settings(path, display_path(path))
         for setting in (*sweep.grid, *sweep.paired, *sweep.set):
             if setting in settings:
-                raise document.error(setting, f"follows from {shown(path)}, and cannot be set here")
+                raise document.error(setting, f"follows from {display_path(path)}, and cannot be set here")
     return settings | {name: value for name, value in sweep.set.items() if name.startswith(SETTINGS)}
 
 
-def _beside(sweep: SweepFile, document: Document) -> Iterator[Cell]:
+def _comparison_cells(sweep: SweepFile, document: YamlDocument) -> Iterator[CellEntry]:
     """Yield the cells of recipes and own methods with which the sweep is compared."""
     for name in sweep.beside:
         path = document.path.parent / name
-        if is_method(name):
-            yield Cell(id=path.stem, set=method_settings(path, shown(path)))
+        if is_method_file(name):
+            yield CellEntry(id=path.stem, set=read_method_settings(path, display_path(path)))
         else:
-            yield Cell(id=name, recipe=name)
+            yield CellEntry(id=name, recipe=name)
 
 
-def varied(sweep: SweepFile) -> dict[str, str]:
+def varied_settings(sweep: SweepFile) -> dict[str, str]:
     """Return the settings in which the cells of a sweep differ, each with the shortest name that is unambiguous."""
     settings = (*sweep.grid, *sweep.paired)
     ends = Counter(setting.rpartition(".")[2] for setting in settings)
@@ -83,28 +83,28 @@ def method_title(sweep: SweepFile) -> str:
     return Path(sweep.method).stem if sweep.method else sweep.recipe
 
 
-def _cells(sweep: SweepFile, document: Document) -> Iterator[Cell]:
-    titles, method = varied(sweep), _method(sweep, document)
-    for number, combination in enumerate(combinations(sweep, document)):
-        if number == MOST_CELLS:
-            raise document.error("grid", f"has more than {MOST_CELLS} combinations; leave out some values")
-        name = "-".join(f"{titles[setting]}{_in_name(value)}" for setting, value in combination.items())
+def _swept_cells(sweep: SweepFile, document: YamlDocument) -> Iterator[CellEntry]:
+    titles, method = varied_settings(sweep), _own_method_settings(sweep, document)
+    for number, combination in enumerate(sweep_combinations(sweep, document)):
+        if number == MAX_CELLS:
+            raise document.error("grid", f"has more than {MAX_CELLS} combinations; leave out some values")
+        name = "-".join(f"{titles[setting]}{_format_for_cell_id(value)}" for setting, value in combination.items())
         grid = {setting: (value,) for setting, value in combination.items()}
         if sweep.encoders:
             for encoder in sweep.encoders:
-                yield Cell(id="-".join(filter(None, (encoder, name))), imported=encoder, grid=grid)
+                yield CellEntry(id="-".join(filter(None, (encoder, name))), imported=encoder, grid=grid)
         else:
-            yield Cell(id=name or method_title(sweep), set=method, grid=grid)
+            yield CellEntry(id=name or method_title(sweep), set=method, grid=grid)
 
 
-def combinations(sweep: SweepFile, document: Document) -> Iterator[dict[str, Any]]:
+def sweep_combinations(sweep: SweepFile, document: YamlDocument) -> Iterator[dict[str, Any]]:
     """Yield the values of each cell: all combinations of the values in `grid`, and of the rows in `paired`."""
     for setting in sweep.paired.keys() & sweep.grid.keys():
         raise document.error(f"paired.{setting}", "is also in grid; name it once")
     for setting in sweep.set.keys() & {*sweep.grid, *sweep.paired}:
         raise document.error(f"set.{setting}", "also has several values; name it once")
-    grid = {setting: _values(told, document, f"grid.{setting}") for setting, told in sweep.grid.items()}
-    paired = {setting: _values(told, document, f"paired.{setting}") for setting, told in sweep.paired.items()}
+    grid = {setting: _parse_values(told, document, f"grid.{setting}") for setting, told in sweep.grid.items()}
+    paired = {setting: _parse_values(told, document, f"paired.{setting}") for setting, told in sweep.paired.items()}
     lengths = {setting: len(values) for setting, values in paired.items()}
     if len(set(lengths.values())) > 1:
         counts = ", ".join(f"{count} of {setting}" for setting, count in lengths.items())
@@ -114,7 +114,7 @@ def combinations(sweep: SweepFile, document: Document) -> Iterator[dict[str, Any
         yield dict(zip((*grid, *paired), (*values, *row), strict=True))
 
 
-def _values(told: object, document: Document, key: str) -> Sequence[Any]:
+def _parse_values(told: object, document: YamlDocument, key: str) -> Sequence[Any]:
     """Return the listed values, or those of a range: `log:0.01:1:5` stands for 0.01, 0.0316, 0.1, 0.316 and 1."""
     if isinstance(told, list) and told:
         return told
@@ -123,12 +123,12 @@ def _values(told: object, document: Document, key: str) -> Sequence[Any]:
         low, high, count = float(found[2]), float(found[3]), int(found[4])
         shares = [step / (count - 1) for step in range(count)] if count > 1 else []
         if shares and found[1] == "linear":
-            return [rounded(low + (high - low) * share) for share in shares]
+            return [round_to_three_digits(low + (high - low) * share) for share in shares]
         if shares and min(low, high) > 0:
-            return [rounded(low * (high / low) ** share) for share in shares]
+            return [round_to_three_digits(low * (high / low) ** share) for share in shares]
     raise document.error(key, f"must list values, or be a range such as log:0.01:1:5 or linear:10:50:5, not {told!r}")
 
 
-def _in_name(value: object) -> str:
+def _format_for_cell_id(value: object) -> str:
     """Return a value as a part of a cell's id, in which only some characters are allowed."""
     return re.sub(r"[^A-Za-z0-9_.+-]+", "_", str(value)).strip("_") or "none"

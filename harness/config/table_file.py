@@ -6,14 +6,14 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from harness.config.experiment_files import folder_of_kind, named_file
-from harness.config.yaml_document import Document, read_as
+from harness.config.experiment_files import folder_for_kind, read_experiment_file
+from harness.config.yaml_document import YamlDocument, document_to_dataclass
 
-OF_EVALUATION = "evaluate."  # prefix of settings that belong to the evaluation
+EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
 
 
 @dataclass(frozen=True, kw_only=True)
-class Cell:
+class CellEntry:
     """An entry under `cells:` in a table's file; with a `grid`, it defines a cell for each combination of values.
 
     Attributes:
@@ -59,7 +59,7 @@ class TableFile:
     recipe: str
     seeds: tuple[int, ...]
     evaluate: str
-    cells: tuple[Cell, ...]
+    cells: tuple[CellEntry, ...]
     set: dict[str, Any] = field(default_factory=dict)
     values: Literal["paper", "profile"] = "paper"
     seeds_of: Literal["subject", "evaluation"] = "subject"
@@ -67,19 +67,19 @@ class TableFile:
 
 def table_ids() -> list[str]:
     """Return the ids of all declared tables in the paper's order, such as `5b` for table5b.yaml."""
-    folder = folder_of_kind("tables")
-    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=paper_order)
+    folder = folder_for_kind("tables")
+    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=table_sort_key)
 
 
-def paper_order(table: str) -> tuple[bool, list[tuple[int, str]]]:
+def table_sort_key(table: str) -> tuple[bool, list[tuple[int, str]]]:
     """Return a sort key that puts 5b before 14a, and tables that do not start with a number last."""
     parts = [(int(part), "") if part.isdigit() else (0, part) for part in re.findall(r"\d+|\D+", table)]
     return not table[:1].isdigit(), parts
 
 
-def read_table(table: str) -> tuple[TableFile, Document]:
-    document = named_file("tables", f"table{table}")
-    parsed = read_as(TableFile, document)
+def read_table_file(table: str) -> tuple[TableFile, YamlDocument]:
+    document = read_experiment_file("tables", f"table{table}")
+    parsed = document_to_dataclass(TableFile, document)
     if parsed.table != table:
         raise document.error("table", f"must be {table} in this file, not '{parsed.table}'")
     if not parsed.seeds or len(set(parsed.seeds)) < len(parsed.seeds) or min(parsed.seeds) < 0:

@@ -6,23 +6,23 @@ from dataclasses import dataclass
 from typing import Any
 
 from harness.config.experiment_files import read_with_bases
-from harness.config.layered_config import Layers
-from harness.config.yaml_document import Document
+from harness.config.layered_config import LayeredConfig
+from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 
 
 @dataclass(frozen=True)
-class _ExtendedDocument(Document):
+class _ExtendedDocument(YamlDocument):
     """The settings of a file together with those that it takes over; `chain` begins with the file itself."""
 
-    chain: tuple[Document, ...]
+    chain: tuple[YamlDocument, ...]
 
     def where(self, key: str) -> str:
         """Return the line of the first file in the chain that sets the value, because this is the value in use."""
         return next((document for document in self.chain if key in document.lines), self.chain[0]).where(key)
 
 
-def read_views(name: str, where: str | None = None) -> Document:
+def read_views(name: str, where: str | None = None) -> YamlDocument:
     """Read experiments/views/<name>.yaml, with all settings that it takes over from the file that it extends.
 
     `where` is the file and line that contain the name.
@@ -39,14 +39,14 @@ def read_views(name: str, where: str | None = None) -> Document:
     return _ExtendedDocument(chain[0].path, views, lines, chain)
 
 
-def with_views(layers: Layers) -> Layers:
+def inline_pretraining_views(layers: LayeredConfig) -> LayeredConfig:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
     if layers.has("data.views") and isinstance(name := layers.get("data.views"), str):
         layers.include("data.views", read_views(name, layers.where("data.views")))
     return layers
 
 
-def with_view(layers: Layers) -> Layers:
+def inline_evaluation_view(layers: LayeredConfig) -> LayeredConfig:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
     if isinstance(text := layers.get("data.view"), str):
         where = layers.where("data.view")

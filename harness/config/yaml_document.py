@@ -13,24 +13,24 @@ import yaml
 from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import ConfigError, first_line
 from harness.core.from_dict import StructureError, from_dict
-from harness.core.paths import shown
+from harness.core.paths import display_path
 
 # the largest allowed file size in bytes, almost thirty times the size of the project's longest YAML file
-LARGEST = 1_000_000
+MAX_YAML_BYTES = 1_000_000
 # the largest allowed number of values in a file; values that are used again through an alias count each time
-_VALUES = 100_000
+_MAX_VALUES = 100_000
 # the deepest allowed nesting; some tens of thousands of levels would crash PyYAML's C code
-_NESTED = 100
+_MAX_DEPTH = 100
 # the largest allowed number of characters in a number or date, because Python parses very long numbers slowly
-_LONGEST = 100
+_MAX_NUMBER_CHARS = 100
 
 # use the C version of PyYAML's loader if it is available: it is much faster, and a report reads a hundred files
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_PLAIN = (yaml.resolver.Resolver.DEFAULT_MAPPING_TAG, yaml.resolver.Resolver.DEFAULT_SEQUENCE_TAG)
+_COLLECTION_TAGS = (yaml.resolver.Resolver.DEFAULT_MAPPING_TAG, yaml.resolver.Resolver.DEFAULT_SEQUENCE_TAG)
 
 
 @dataclass(frozen=True)
-class Document:
+class YamlDocument:
     """The content of a YAML file. All callers of `read_yaml` share this object, so they must not modify it.
 
     `lines` gives the line number of every value by its dotted path; the path of a list item ends in its position, as in
@@ -48,43 +48,43 @@ class Document:
         """
         while key and key not in self.lines:
             key = key[: max(key.rfind("."), key.rfind("["), 0)]
-        return f"{shown(self.path)}:{self.lines.get(key, 1)}"
+        return f"{display_path(self.path)}:{self.lines.get(key, 1)}"
 
     def error(self, key: str, problem: str) -> ConfigError:
         return ConfigError(f"{self.where(key)}: {key}: {problem}" if key else f"{self.where(key)}: {problem}")
 
 
-def read_yaml(path: Path, text: str | None = None) -> Document:
+def read_yaml(path: Path, text: str | None = None) -> YamlDocument:
     """Read a YAML file that contains a mapping; raise ConfigError if the file is missing, too large or invalid.
 
     If `text` is given, it is used as the content of the file, which need not exist. A key that occurs twice is an
     error, whereas PyYAML would silently keep the last value.
     """
     try:
-        return _parsed(path, read_bounded(path, LARGEST).decode("utf-8") if text is None else text)
+        return _parse_yaml(path, read_bounded(path, MAX_YAML_BYTES).decode("utf-8") if text is None else text)
     except FileNotFoundError:
-        raise ConfigError(f"{shown(path)} does not exist") from None
+        raise ConfigError(f"{display_path(path)} does not exist") from None
     except TooLargeError as error:
-        raise ConfigError(f"{shown(path)} {error}; shorten it, or split it up") from None
+        raise ConfigError(f"{display_path(path)} {error}; shorten it, or split it up") from None
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
-        raise ConfigError(f"{shown(path)}:{line}: not valid YAML: {error.problem}") from None
+        raise ConfigError(f"{display_path(path)}:{line}: not valid YAML: {error.problem}") from None
     # a UnicodeDecodeError means that the file contains characters that YAML does not allow
     except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise ConfigError(f"{shown(path)}: not valid YAML: {first_line(error)}") from None
+        raise ConfigError(f"{display_path(path)}: not valid YAML: {first_line(error)}") from None
     except RecursionError:
-        raise ConfigError(f"{shown(path)}: nests too deeply") from None
+        raise ConfigError(f"{display_path(path)}: nests too deeply") from None
 
 
 @lru_cache(maxsize=256)  # room for all YAML files of the project, because many cells read the same files
-def _parsed(path: Path, text: str) -> Document:
+def _parse_yaml(path: Path, text: str) -> YamlDocument:
     _check_nesting(text)
     node = yaml.compose(text, Loader=_LOADER)
     if not isinstance(node, yaml.MappingNode):
-        raise ConfigError(f"{shown(path)}:1: must hold a mapping of keys to values")
+        raise ConfigError(f"{display_path(path)}:1: must hold a mapping of keys to values")
     lines: dict[str, int] = {}
-    data = _Reader(path, lines).plain(node, "")
-    return Document(path, data, lines)
+    data = _NodeConverter(path, lines).plain(node, "")
+    return YamlDocument(path, data, lines)
 
 
 def _check_nesting(text: str) -> None:
@@ -95,11 +95,11 @@ def _check_nesting(text: str) -> None:
             depth += 1
         elif isinstance(event, yaml.CollectionEndEvent):
             depth -= 1
-        if depth > _NESTED:
+        if depth > _MAX_DEPTH:
             raise RecursionError
 
 
-class _Reader:
+class _NodeConverter:
     """Converts parsed YAML to plain values, and records the line of each value in `lines`."""
 
     def __init__(self, path: Path, lines: dict[str, int]) -> None:
@@ -110,10 +110,10 @@ class _Reader:
 
     def plain(self, node: yaml.Node, key: str) -> Any:
         self._values += 1
-        if self._values > _VALUES:
-            raise self._error(node, f"holds more than {_VALUES} values; shorten it, or use fewer aliases")
+        if self._values > _MAX_VALUES:
+            raise self._error(node, f"holds more than {_MAX_VALUES} values; shorten it, or use fewer aliases")
         self._lines.setdefault(key, node.start_mark.line + 1)
-        if not isinstance(node, yaml.ScalarNode) and node.tag not in _PLAIN:
+        if not isinstance(node, yaml.ScalarNode) and node.tag not in _COLLECTION_TAGS:
             raise self._error(node, f"{key}: must not have the tag {node.tag}")
         if isinstance(node, yaml.MappingNode):
             return self._mapping(node, key)
@@ -135,7 +135,7 @@ class _Reader:
         return result
 
     def _scalar(self, node: yaml.Node, key: str) -> Any:
-        if len(node.value) > _LONGEST and node.tag != yaml.resolver.Resolver.DEFAULT_SCALAR_TAG:
+        if len(node.value) > _MAX_NUMBER_CHARS and node.tag != yaml.resolver.Resolver.DEFAULT_SCALAR_TAG:
             raise self._error(node, f"{key}: is too long for a number; quote it if it is text")
         try:
             value = self._loader.construct_object(node)
@@ -146,13 +146,13 @@ class _Reader:
         return value
 
     def _error(self, node: yaml.Node, problem: str) -> ConfigError:
-        return ConfigError(f"{shown(self._path)}:{node.start_mark.line + 1}: {problem}")
+        return ConfigError(f"{display_path(self._path)}:{node.start_mark.line + 1}: {problem}")
 
 
 T = TypeVar("T")
 
 
-def read_as(cls: type[T], document: Document) -> T:
+def document_to_dataclass(cls: type[T], document: YamlDocument) -> T:
     """Convert the content of a YAML file to a dataclass; errors name the file and line."""
     try:
         return from_dict(cls, document.data)

@@ -16,7 +16,7 @@ def project_root() -> Path:
     package, which contains copies of the two folders.
     """
     package = Path(__file__).resolve().parents[1]
-    root = _checkout_here() or next(filter(_is_root, (package, package.parent)), None)
+    root = _current_checkout() or next(filter(_is_checkout, (package, package.parent)), None)
     if root is None:
         raise ConfigError(f"{package} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
     return root
@@ -24,30 +24,30 @@ def project_root() -> Path:
 
 def output_root() -> Path:
     """Return the folder below which results are written: the checkout, or the working directory if it is in none."""
-    return _checkout_here() or Path.cwd().resolve()
+    return _current_checkout() or Path.cwd().resolve()
 
 
-def _checkout_here() -> Path | None:
+def _current_checkout() -> Path | None:
     """Return the checkout that HARNESS_ROOT names, or else the one that contains the working directory, if any."""
     named = os.environ.get("HARNESS_ROOT")
     if named:
         root = Path(named).resolve()
-        if not _is_root(root):
+        if not _is_checkout(root):
             raise ConfigError(f"HARNESS_ROOT={named} contains no experiments/recipes; set it to a checkout")
         return root
     here = Path.cwd().resolve()
-    return next((folder for folder in (here, *here.parents) if _is_root(folder)), None)
+    return next((folder for folder in (here, *here.parents) if _is_checkout(folder)), None)
 
 
-def _is_root(folder: Path) -> bool:
+def _is_checkout(folder: Path) -> bool:
     return (folder / "experiments" / "recipes").is_dir()
 
 
-def shown(path: Path) -> str:
+def display_path(path: Path) -> str:
     """Return a path as a person would type it: relative if it lies below the working directory."""
-    return _relative(path, os.getcwd())
+    return _relative_path(path, os.getcwd())
 
 
 @cache
-def _relative(path: Path, folder: str) -> str:
+def _relative_path(path: Path, folder: str) -> str:
     return str(path.relative_to(folder) if path.is_relative_to(folder) else path)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import torch
 
-from harness.config.method_file import COPY
+from harness.config.method_file import METHOD_COPY_NAME
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.evaluation.online_knn import online_knn
 from harness.evaluation.scorer import Scorer, own_accuracy
@@ -141,7 +141,7 @@ def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
     knn = online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
     task = pretraining_task(spec, run.dataset, run.ranks, run.context.online_classifier, knn)
     if isinstance(task, Pretraining) and spec.objective.method is not None:
-        task.state.method = OwnMethod(spec.objective, run.runs.run_folder(run.record.key) / COPY)
+        task.state.method = OwnMethod(spec.objective, run.runs.run_folder(run.record.key) / METHOD_COPY_NAME)
     if run.context.recomputes:
         enable_recomputation(task.state.networks)
     task.verify_prefetching(run.observer.note)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import torch
 
-from harness.config.method_file import COPY, read_copy
+from harness.config.method_file import METHOD_COPY_NAME, read_method_copy
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError, first_line
 from harness.core.redaction import escape_controls
@@ -45,7 +45,7 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
     except (OSError, ValueError) as error:
         raise ConfigError(f"{spec}: {error}") from None
     if isinstance(parsed, Pretrain) and parsed.objective.method is not None:
-        read_copy(spec.with_name(COPY), parsed.objective.method.sha256)
+        read_method_copy(spec.with_name(METHOD_COPY_NAME), parsed.objective.method.sha256)
     runs = RunsFolder(home.resolve() / "runs")
     _check(spec, parsed, device, runs)
     context = RunContext(

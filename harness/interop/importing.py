@@ -11,7 +11,7 @@ from pathlib import Path
 import yaml
 from torch import Tensor
 
-from harness.config.table_file import folder_of_kind
+from harness.config.table_file import folder_for_kind
 from harness.config.yaml_document import read_yaml
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
@@ -93,7 +93,7 @@ def _read_tensorflow(path: Path) -> tuple[dict[str, Tensor], EncoderConventions,
 
 def _write_declaration(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
     """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
-    path = folder_of_kind("imported") / f"{name}.yaml"
+    path = folder_for_kind("imported") / f"{name}.yaml"
     own = {key: value for key, value in plain(spec).items() if key != "kind"}
     if path.exists():
         known = read_yaml(path).data

@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from harness.config.method_file import check_packages, read_copy
+from harness.config.method_file import check_required_packages, read_method_copy
 from harness.core.errors import ConfigError, first_line
 from harness.specs.pretraining import Objective
 
@@ -23,8 +23,8 @@ class OwnMethod:
         assert objective.method is not None, "built-in losses have no file"
         self._path, self._settings = path, objective.settings
         self._with_targets = objective.predictor or objective.target != "online"
-        source = read_copy(path, objective.method.sha256)
-        check_packages(source, path)
+        source = read_method_copy(path, objective.method.sha256)
+        check_required_packages(source, path)
         defined: dict[str, Any] = {"__name__": objective.method.name}
         with self._own_errors():
             exec(compile(source, str(path), "exec"), defined)  # noqa: S102  # the user wants to execute this file

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache
 
-from harness.config.yaml_document import read_as, read_yaml
+from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import project_root
 from harness.planning.machines import Machine
 from harness.specs.base import Run, Spec
@@ -59,7 +59,7 @@ class RunCost:
 @cache
 def read_network_costs() -> Costs:
     """Read experiments/costs.yaml; a test compares the numbers in this file with the real networks."""
-    return read_as(Costs, read_yaml(project_root() / "experiments" / "costs.yaml"))
+    return document_to_dataclass(Costs, read_yaml(project_root() / "experiments" / "costs.yaml"))
 
 
 def _count_encoder_cost(form: Form) -> None:

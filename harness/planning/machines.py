@@ -7,9 +7,9 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Literal
 
-from harness.config.yaml_document import Document, read_as, read_yaml
+from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.paths import project_root, shown
+from harness.core.paths import display_path, project_root
 
 DataSheetPrecision = Literal["float32", "tf32", "bf16"]
 
@@ -48,10 +48,10 @@ class MachinesFile:
 def find_machine(name: str, where: str) -> Machine:
     """Return a machine of experiments/machines.yaml; `where` is the setting that names the machine, for errors."""
     document = read_yaml(project_root() / "experiments" / "machines.yaml")
-    known = read_as(MachinesFile, document).machines
+    known = document_to_dataclass(MachinesFile, document).machines
     _check_machines(known, document)
     if name not in known:
-        problem = f"{shown(document.path)} has no machine '{name}'; known: {', '.join(known)}"
+        problem = f"{display_path(document.path)} has no machine '{name}'; known: {', '.join(known)}"
         raise ConfigError(f"{where}: {problem}")
     return known[name]
 
@@ -67,10 +67,10 @@ def find_machine_name(device: str) -> str | None:
 
 
 def read_machines() -> dict[str, Machine]:
-    return read_as(MachinesFile, read_yaml(project_root() / "experiments" / "machines.yaml")).machines
+    return document_to_dataclass(MachinesFile, read_yaml(project_root() / "experiments" / "machines.yaml")).machines
 
 
-def _check_machines(known: dict[str, Machine], document: Document) -> None:
+def _check_machines(known: dict[str, Machine], document: YamlDocument) -> None:
     reported = Counter(name for machine in known.values() for name in machine.reported)
     for name, machine in known.items():
         if machine.assumed_precision not in machine.peak_tflops:

@@ -9,7 +9,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Literal
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
 from harness.specs.base import Run, Spec, Subject, subject_of
 from harness.specs.datasets import DATASETS
@@ -144,7 +144,7 @@ class Plan:
         return labels
 
 
-def make_plan(expansions: Sequence[Expansion], runs: RunsFolder, scale: MachineSpeeds) -> Plan:
+def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, scale: MachineSpeeds) -> Plan:
     """Combine the runs of several tables, and find the state and cost of each run."""
     specs: dict[str, Run] = {}
     subjects: dict[str, Subject] = {}

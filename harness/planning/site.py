@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from harness.config.site_settings import Setting, data_folder, experiments_folder, home_folder, settings
+from harness.config.site_settings import SiteSetting, data_folder, experiments_folder, home_folder, read_site_settings
 from harness.core.errors import ConfigError
 from harness.execution.context import online_classifier, online_knn
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
@@ -60,7 +60,7 @@ class Site:
 
 def read_site() -> Site:
     """Read each setting from the environment, from the file of the site, or else from the defaults."""
-    values = settings()
+    values = read_site_settings()
     home = home_folder()
     return Site(
         home=home,
@@ -97,7 +97,7 @@ def _check_folder_writable(folder: Path, name: str, remedy: str) -> None:
         raise ConfigError(f"{name}{folder} cannot be written ({error.strerror}); {remedy}") from None
 
 
-def _optional_text(setting: Setting | None) -> str | None:
+def _optional_text(setting: SiteSetting | None) -> str | None:
     return setting.text if setting else None
 
 
@@ -109,13 +109,13 @@ def _local_tracking_uri(home: Path) -> str:
     return f"sqlite:///{home / 'mlflow.db'}"
 
 
-def _parse_scratch(setting: Setting | None) -> str:
+def _parse_scratch(setting: SiteSetting | None) -> str:
     if setting and not Path(setting.text).is_absolute():
         raise setting.error("must be the absolute path of a folder that exists on every node")
     return setting.text if setting else ""
 
 
-def _parse_count(setting: Setting | None) -> int | None:
+def _parse_count(setting: SiteSetting | None) -> int | None:
     if setting is None:
         return None
     if not (setting.text.isascii() and setting.text.isdigit()) or int(setting.text) < 1:
@@ -123,7 +123,7 @@ def _parse_count(setting: Setting | None) -> int | None:
     return int(setting.text)
 
 
-def _parse_gpu_share(setting: Setting | None) -> float | None:
+def _parse_gpu_share(setting: SiteSetting | None) -> float | None:
     if setting is None:
         return None
     try:

@@ -7,7 +7,7 @@ from typing import Any
 
 import yaml
 
-from harness.config.expanded_table import Expansion, Member
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.page import template_environment
@@ -26,8 +26,8 @@ HUB_TASKS = {
 
 
 def render_model_card(
-    expansion: Expansion,
-    member: Member,
+    expansion: ExpandedTable,
+    member: CellReplicate,
     results: Results,
     facts: Mapping[str, Any],
     libraries: Sequence[str],
@@ -73,7 +73,7 @@ def render_model_card(
     )
 
 
-def _hub_results(member: Member, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _hub_results(member: CellReplicate, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Return the test results of an encoder in the form that the Hub reads; empty if there are none yet."""
     dataset = member.evaluation.data.dataset
     (*_, evaluation) = next(seed for seed in seeds if seed["seed"] == member.seed)["runs"].values()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.core.redaction import mask_secrets
 from harness.reporting.tables.collect import collect_results
 from harness.specs.base import Spec
@@ -15,7 +15,7 @@ from harness.tracking.results import Results
 from harness.tracking.store import TrackedRun
 
 
-def explain_cell(expansion: Expansion, cell: str, results: Results) -> dict[str, Any]:
+def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
     """Return the specs and runs that produced the numbers of a cell, as data that can be printed as JSON or as text."""
     seeds = []
     for result in collect_results(expansion, results)[cell]:

@@ -18,7 +18,7 @@ from typing import Any, get_args
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.judge import Judgement
@@ -62,7 +62,7 @@ class Report:
 
     profile: str
     tables: tuple[Table, ...]
-    expansions: tuple[Expansion, ...]
+    expansions: tuple[ExpandedTable, ...]
     results: Results
     figures: tuple[FigureFile, ...] = ()
     judgements: tuple[Judgement, ...] = ()
@@ -213,7 +213,7 @@ def _chart(title: str, lines: Mapping[int, SeedCurve]) -> Chart:
     return Chart(title, drawn, low, high, epochs)
 
 
-def _count_runs(expansions: Sequence[Expansion], runs: Mapping[str, Any]) -> RunCounts:
+def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) -> RunCounts:
     keys = dict.fromkeys(key for expansion in expansions for key in expansion.runs())
     states = Counter(runs[key]["state"] for key in keys)
     return RunCounts(

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.reporting.tables.table import Table
 from harness.specs.run_key import plain
 from harness.tracking.record import Record
@@ -21,7 +21,7 @@ PER_RUN_SETTINGS = ("seed", "subject", "candidates")
 
 
 def collect_provenance(
-    tables: Sequence[Table], expansions: Sequence[Expansion], results: Results, run_progress: Mapping[str, float]
+    tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results, run_progress: Mapping[str, float]
 ) -> dict[str, Any]:
     """Return the runs, specs and values that the page shows when the user selects a number.
 

@@ -16,10 +16,15 @@ from typing import Any
 
 from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
 
-from harness.config.expand import expand
-from harness.config.search_space import Search
-from harness.config.search_state import elapsed_file, elapsed_hours, stopped_early, stopped_file
-from harness.config.sweep_file import declaration, read_sweep, sweep_names
+from harness.config.expand import expand_table
+from harness.config.search_space import SearchConfig
+from harness.config.search_state import (
+    elapsed_hours_path,
+    read_elapsed_hours,
+    read_stopped_trainings,
+    stopped_trainings_path,
+)
+from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_names
 from harness.core.atomic_write import write_json
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.progress import run_title
@@ -50,7 +55,7 @@ class _Training:
     passed: int = 0
 
 
-def make_tune_scheduler(search: Search) -> TrialScheduler:
+def make_tune_scheduler(search: SearchConfig) -> TrialScheduler:
     """Return the scheduler of Ray Tune that a search uses; for this scheduler, rung r is at the time REDUCTION ** r."""
     told: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
     if search.scheduler == "asha":
@@ -68,20 +73,22 @@ class EarlyStopper:
     that another table of the plan needs are compared with the others, but never paused or stopped.
     """
 
-    def __init__(self, name: str, search: Search, plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> None:
+    def __init__(
+        self, name: str, search: SearchConfig, plan: Plan, runs: RunsFolder, say: Callable[[str], None]
+    ) -> None:
         self._began = self._saved = time.monotonic()
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
         self._parts, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
         missing = {run.key: run for run in plan.missing}
         self._trainings = {
             member.subject_key: _Training(member.subject_key, int(spec.updates), missing.get(member.subject_key))
-            for member in expand(name, plan.profile).members
+            for member in expand_table(name, plan.profile).members
             if (spec := member.pretraining)
         }
         self._own = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
         self._unbegun = {key for key in self._own if missing[key].status == "missing"}
-        self._stopped = stopped_early(name, plan.profile)
-        self._earlier_hours = elapsed_hours(name, plan.profile)
+        self._stopped = read_stopped_trainings(name, plan.profile)
+        self._earlier_hours = read_elapsed_hours(name, plan.profile)
         self._next = [0] * len(self._parts)  # for each rung, the position of the training that is judged next
         self._judged = [0] * len(self._parts)
         for training in self._trainings.values():
@@ -118,7 +125,7 @@ class EarlyStopper:
         if over or now - self._saved >= SAVE_INTERVAL_S:
             self._saved = now
             with suppress(OSError):  # shared storage fails now and then, and the time is saved again soon
-                write_json(elapsed_file(self._name, self._profile), hours)
+                write_json(elapsed_hours_path(self._name, self._profile), hours)
         if over:
             self._say(f"{self._name}: its time is over; trainings that do not begin: {len(self._unbegun)}")
             self._stop(dict.fromkeys(self._unbegun, 0))
@@ -175,11 +182,11 @@ class EarlyStopper:
         for key in updates:
             self._trainings[key].run = None
         with suppress(OSError):  # if the file cannot be written, the next sweep comes to the same decisions
-            write_json(stopped_file(self._name, self._profile), self._stopped)
+            write_json(stopped_trainings_path(self._name, self._profile), self._stopped)
 
 
 def make_early_stoppers(plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> list[EarlyStopper]:
     """Return the rungs of each search in a plan."""
     names = sorted({table for run in plan.runs for table in run.tables}.intersection(sweep_names()))
-    searches = {name: read_sweep(declaration(name))[0].search for name in names}
+    searches = {name: read_sweep(sweep_file_path(name))[0].search for name in names}
     return [EarlyStopper(name, search, plan, runs, say) for name, search in searches.items() if search is not None]

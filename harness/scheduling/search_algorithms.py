@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from harness.config.search_space import RUNG_METRICS, Range, Search, space
+from harness.config.search_space import RUNG_METRICS, SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
@@ -21,13 +21,13 @@ MAX_DRAWS = 100  # how many times a combination is drawn again if it has been tr
 ScoredCombination = tuple[Mapping[str, Any], float | None]
 
 
-def read_accuracies(runs: RunsFolder, key: str, search: Search) -> list[tuple[int, float]]:
+def read_accuracies(runs: RunsFolder, key: str, search: SearchConfig) -> list[tuple[int, float]]:
     """Return the accuracies that a training of a search has reported so far, each after its number of updates."""
     name, points = RUNG_METRICS[search.metric], MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
     return [(point.step, point.metrics[name]) for point in points if name in point.metrics]
 
 
-def next_combinations(search: Search, tried: Sequence[ScoredCombination], count: int) -> list[dict[str, Any]]:
+def next_combinations(search: SearchConfig, tried: Sequence[ScoredCombination], count: int) -> list[dict[str, Any]]:
     """Return at most `count` combinations that a search tries next; none if it has tried all that there are.
 
     `tried` contains all earlier combinations in order. The same arguments
@@ -46,11 +46,11 @@ def next_combinations(search: Search, tried: Sequence[ScoredCombination], count:
     return found
 
 
-def _draw_combinations(search: Search, tried: Sequence[ScoredCombination]) -> Iterator[dict[str, Any]]:
+def _draw_combinations(search: SearchConfig, tried: Sequence[ScoredCombination]) -> Iterator[dict[str, Any]]:
     """Yield combinations without end, which may contain repetitions."""
     from ray import tune  # noqa: PLC0415  # takes seconds
 
-    ranges = space(search.over)
+    ranges = parse_search_space(search.over)
     domains = {setting: _tune_domain(tune, one) for setting, one in ranges.items()}
     if search.algorithm == "random":
         state = np.random.RandomState(len(tried))
@@ -67,7 +67,7 @@ def _draw_combinations(search: Search, tried: Sequence[ScoredCombination]) -> It
         number += 1
 
 
-def _tune_domain(tune: Any, one: Range | list[Any]) -> Any:
+def _tune_domain(tune: Any, one: SearchRange | list[Any]) -> Any:
     """Return a range as Ray Tune describes it."""
     if isinstance(one, list):
         return tune.choice(one)
@@ -76,15 +76,15 @@ def _tune_domain(tune: Any, one: Range | list[Any]) -> Any:
     return (tune.loguniform if one.form == "log" else tune.uniform)(one.low, one.high)
 
 
-def _to_setting_values(ranges: Mapping[str, Range | list[Any]], drawn: Mapping[str, Any]) -> dict[str, Any]:
+def _to_setting_values(ranges: Mapping[str, SearchRange | list[Any]], drawn: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        setting: one.value(float(drawn[setting])) if isinstance(one, Range) else drawn[setting]
+        setting: one.value(float(drawn[setting])) if isinstance(one, SearchRange) else drawn[setting]
         for setting, one in ranges.items()
     }
 
 
 def _make_optuna_search(
-    ranges: Mapping[str, Range | list[Any]],
+    ranges: Mapping[str, SearchRange | list[Any]],
     domains: Mapping[str, Any],
     scored: Sequence[tuple[Mapping[str, Any], float]],
     seed: int,
@@ -101,7 +101,7 @@ def _make_optuna_search(
     optuna.logging.set_verbosity(optuna.logging.WARNING)
     points = [
         {
-            setting: one.drawn(values[setting]) if isinstance(one, Range) else values[setting]
+            setting: one.drawn(values[setting]) if isinstance(one, SearchRange) else values[setting]
             for setting, one in ranges.items()
         }
         for values, _ in scored

@@ -17,10 +17,10 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from harness.config.yaml_document import shown
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
+from harness.core.paths import display_path
 from harness.core.redaction import mask_secrets
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
@@ -68,7 +68,7 @@ class ResultsFile:
             return [] if told is None else list(_points(told))
         except (LookupError, TypeError, ValueError, AttributeError):
             raise ConfigError(
-                f"{shown(self._path)}: runs.{key}.curve: is not a curve; export the results again"
+                f"{display_path(self._path)}: runs.{key}.curve: is not a curve; export the results again"
             ) from None
 
     def folder(self, _key: str) -> Path | None:
@@ -81,7 +81,9 @@ class ResultsFile:
         try:
             return from_dict(cls, told)
         except StructureError as error:
-            raise ConfigError(f"{shown(self._path)}: runs.{key}.{part}.{error}; export the results again") from None
+            raise ConfigError(
+                f"{display_path(self._path)}: runs.{key}.{part}.{error}; export the results again"
+            ) from None
 
 
 def write_results_file(path: Path, results: Results, keys: Iterable[str], commit: str) -> int:
@@ -176,7 +178,7 @@ def _digest(run: dict[str, Any]) -> str:
 
 def _read_checked(path: Path) -> dict[str, Any]:
     """Read a results file, and check its format and the hash of every run; raise ConfigError if anything is wrong."""
-    where = shown(path)
+    where = display_path(path)
     raw = _parse_json(_read_bytes(path), where)
     if not isinstance(raw, dict) or "form" not in raw:
         raise ConfigError(f"{where} is not a results file; `harness export-results` writes one")
@@ -217,6 +219,6 @@ def _read_bytes(path: Path) -> bytes:
         content = path.read_bytes()
         return gzip.decompress(content) if content.startswith(_GZIP_MAGIC) else content
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-        raise ConfigError(f"{shown(path)}: is damaged ({error}); export the results again") from None
+        raise ConfigError(f"{display_path(path)}: is damaged ({error}); export the results again") from None
     except OSError as error:
-        raise ConfigError(f"{shown(path)} cannot be read ({error.strerror})") from None
+        raise ConfigError(f"{display_path(path)} cannot be read ({error.strerror})") from None

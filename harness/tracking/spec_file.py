@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TypeVar
 
-from harness.config.method_file import COPY, SOURCES
+from harness.config.method_file import METHOD_COPY_NAME, METHOD_SOURCES
 from harness.core.atomic_write import write_atomically, write_json
 from harness.specs.base import Spec
 from harness.specs.kinds import spec_from
@@ -25,7 +25,7 @@ def write_spec(runs: RunsFolder, spec: Spec) -> str:
     path = runs.run_folder(key) / "spec.json"
     if not path.exists():
         if isinstance(spec, Pretrain) and spec.objective.method is not None:
-            write_atomically(path.with_name(COPY), SOURCES[spec.objective.method.sha256])
+            write_atomically(path.with_name(METHOD_COPY_NAME), METHOD_SOURCES[spec.objective.method.sha256])
         write_json(path, plain(spec))
     return key
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.tracking.metric_log import MetricLog
@@ -48,7 +48,7 @@ def test_tables_and_runs_of_earlier_code(checkout: Checkout, data: Path, monkeyp
     spool = runs.attempt_folder(interrupted) / "spool.jsonl"
     known = spool.read_text()
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
-    for key in expand("5b", "laptop", seeds=1).runs():
+    for key in expand_table("5b", "laptop", seeds=1).runs():
         if before.get(key) != "done":
             assert execute(key, context).state == "done"
     spool = runs.attempt_folder(interrupted) / "spool.jsonl"

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.cells import UNTRAINED
-from harness.config.expand import expand
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import expand_table
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
@@ -44,8 +44,8 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         assert found == expected
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
-    search, best = expand("mine", "laptop"), expand("mine-best", "laptop")
-    trained = {member.subject_key for member in search.members if member.cell != UNTRAINED}
+    search, best = expand_table("mine", "laptop"), expand_table("mine-best", "laptop")
+    trained = {member.subject_key for member in search.members if member.cell != UNTRAINED_CELL}
     assert len(trained) == 6
     assert search.stopped.keys() == trained - after.keys()
     assert search.stopped

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.specs.base import Spec
 from harness.specs.run_key import plain, run_key
 from harness.tracking.record import Record
@@ -24,7 +24,7 @@ def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
         held.hold(Record(key=run_key(spec), kind=spec.kind, spec=plain(spec), results=results, **facts))
 
     for cell, accuracies in cells.items():
-        for member, accuracy in zip(expand("5b", "laptop", cell=cell).members, accuracies, strict=False):
+        for member, accuracy in zip(expand_table("5b", "laptop", cell=cell).members, accuracies, strict=False):
             hold(member.subject)
             hold(member.evaluation, **{"linear_imagenet.top1": accuracy})
     write_results_file(path, held, held.records, "c0ffee")

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
@@ -36,7 +36,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def pretrained(home: Path, table: str, profile: str) -> None:
     """Write records as if all pretrainings of a table had finished."""
-    for key, spec in expand(table, profile).runs().items():
+    for key, spec in expand_table(table, profile).runs().items():
         if isinstance(spec, Pretrain):
             facts = {"key": key, "kind": spec.kind, "state": "done", "spec": plain(spec), "commit": "", "results": {}}
             RunsFolder(home / "runs").write(Record(**facts, environment={}, started_unix_s=1.0))  # type: ignore[arg-type]

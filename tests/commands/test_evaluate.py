@@ -12,7 +12,7 @@ import pytest
 
 from harness.cli import main
 from harness.commands import import_
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.sweep_file import sweep_folder
 from harness.execution.context import RunContext
 from harness.execution.run import execute
@@ -33,7 +33,7 @@ def test_imported_encoders_are_compared(
         assert main(["import", str(checkpoints / f"byol_{size}_checkpoint.pkl"), "--as", size]) == 0
     assert f"`harness evaluate {size}`" in capfd.readouterr().out
     assert main(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--name", "theirs", "--plan"]) == 0
-    expansion = expand("theirs", "laptop")
+    expansion = expand_table("theirs", "laptop")
     assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
     assert all(isinstance(member.subject, Imported) for member in expansion.members)
     assert len(expansion.runs()) == 4
@@ -64,7 +64,7 @@ def test_released_encoders_stand_beside_their_published_results(
         for name, size in names.items()
     ]
     assert main(["evaluate", *files, "--name", "released", "--plan"]) == 0
-    runs, member = read_site().runs, expand("released", "laptop").members[0]
+    runs, member = read_site().runs, expand_table("released", "laptop").members[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     ours = execute(write_spec(runs, member.evaluation), context).results["linear_imagenet.top1"]
     capfd.readouterr()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results_file import ResultsFile
@@ -84,7 +84,11 @@ def test_more_seeds_than_declared(
     `harness gc --runs` does not list runs of additional seeds, and `harness export-results` exports them.
     """
     _, other = home_with_garbage
-    keys = {write(spec, "done").key for one in expand("5b", "laptop", 5, "byol").members for spec in one.specs.values()}
+    keys = {
+        write(spec, "done").key
+        for one in expand_table("5b", "laptop", 5, "byol").members
+        for spec in one.specs.values()
+    }
     gc("--runs")
     named = [line for line in capsys.readouterr().out.splitlines() if "no table of this checkout names it" in line]
     assert [str(other) in line for line in named] == [True]

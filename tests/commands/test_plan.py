@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import check_runs_fit
@@ -37,7 +37,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def finished(home: Path) -> str:
     """Write the record of Table 5b's first pretraining, which took 100 hours on an H100; return its key."""
-    member = expand("5b", "imagenet").members[0]
+    member = expand_table("5b", "imagenet").members[0]
     record = Record(
         key=member.subject_key,
         kind="pretrain",
@@ -188,7 +188,7 @@ def test_plan_doctor_and_sweep_refuse_alike(
     assert main(["plan", "5b", *IMAGENET, "--gpu", gpu, "--gpus", str(gpus)]) == 2
     refused = capsys.readouterr().err
     site = Site(home=home, data=home, tracking_uri="")
-    plan = make_plan([expand("5b", "imagenet")], site.runs, MachineSpeeds(find_machine(gpu, "here")))
+    plan = make_plan([expand_table("5b", "imagenet")], site.runs, MachineSpeeds(find_machine(gpu, "here")))
     found = check_runs_fit(plan, site, nodes)
     with pytest.raises(ConfigError, match=reason) as error:
         sweep.execute_plan(plan, site, pytest.fail)
@@ -213,7 +213,7 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
 
 def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home: Path) -> None:
     """Check that a finished table costs nothing, fits into any budget, and is not marked as having an assumed cost."""
-    expansion = expand("5b", "imagenet", 1, "byol")
+    expansion = expand_table("5b", "imagenet", 1, "byol")
     for key, spec in expansion.runs().items():
         facts: Any = {"key": key, "kind": spec.kind, "spec": plain(spec), "commit": "", "environment": {}}
         RunsFolder(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))

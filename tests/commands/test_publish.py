@@ -14,7 +14,7 @@ import yaml
 from torch import nn
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
@@ -63,7 +63,7 @@ def test_a_published_encoder_needs_no_harness(
     The metadata for the Hub must contain the result of the published seed, and the licence of this project.
     """
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    members = expand("5b", "imagenette", cell="byol").members[:2]
+    members = expand_table("5b", "imagenette", cell="byol").members[:2]
     for member in members:
         write_spec(runs, member.subject)
         write(member.subject, "done", flags={"collapsed": member.seed == 0})
@@ -91,7 +91,7 @@ def test_a_published_encoder_needs_no_harness(
 def test_an_encoder_of_our_own(checkout: Checkout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that README.md shows how to load an encoder that other libraries do not have."""
     assert main(["publish", "table5b:byol", "--out", str(tmp_path / "out")]) == 0
-    (member, *_) = expand("5b", "laptop", cell="byol").members
+    (member, *_) = expand_table("5b", "laptop", cell="byol").members
     ours = load_encoder(RunsFolder(checkout.home / "runs"), member.subject_key).eval()
     x = torch.randn(2, 3, 16, 16)
     with torch.no_grad():

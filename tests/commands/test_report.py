@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.tracking.code_digest import code_digest
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
@@ -62,7 +62,7 @@ def test_cells_made_by_changed_code_are_named(
     monkeypatch.setattr("harness.commands.results.open_store", lambda _site: store)
     keys = set()
     for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
-        (member,) = expand("5b", "laptop", seeds=1, cell=cell).members
+        (member,) = expand_table("5b", "laptop", seeds=1, cell=cell).members
         write(member.subject, "done", code=code_digest())
         write(member.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(member.keys)

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness.cli import main
-from harness.config.expand import declared_cells, expand
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.tracking.code_digest import code_digest
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -46,7 +46,7 @@ def test_selected_cells_do_not_limit_the_report(
 ) -> None:
     """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
     for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
-        (member,) = expand("5b", "laptop", seeds=1, cell=cell).members
+        (member,) = expand_table("5b", "laptop", seeds=1, cell=cell).members
         write(member.subject, "done")
         write(member.evaluation, "done", results={"linear_imagenet.top1": top1})
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
@@ -54,7 +54,7 @@ def test_selected_cells_do_not_limit_the_report(
     with (tmp_path / "tables" / "built" / "laptop" / "table5b.csv").open() as file:
         ours = {row["cell"]: row["ours"] for row in csv.DictReader(file)}
     assert {cell: number for cell, number in ours.items() if number} == {"byol": "90.0", "simclr": "80.0"}
-    assert set(ours) >= set(declared_cells("5b"))
+    assert set(ours) >= set(declared_cell_ids("5b"))
 
 
 def test_results_of_changed_code_are_named_and_repeated_on_request(
@@ -64,7 +64,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
-    (member,) = expand("5b", "laptop", seeds=1, cell="byol").members
+    (member,) = expand_table("5b", "laptop", seeds=1, cell="byol").members
     write(member.subject, "done", code=code_digest())
     evaluation = write(member.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
@@ -90,7 +90,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that the table is still written, with a message, if a record cannot be read after the sweep."""
-    byol, simclr = (expand("5b", "laptop", seeds=1, cell=cell).members[0] for cell in ("byol", "simclr"))
+    byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).members[0] for cell in ("byol", "simclr"))
     write(simclr.subject, "done")
     write(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
     read = Path.read_bytes

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.cells import UNTRAINED
-from harness.config.expand import expand
-from harness.config.search_state import stopped_file
-from harness.config.sweep_file import declaration, read_sweep
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import expand_table
+from harness.config.search_state import stopped_trainings_path
+from harness.config.sweep_file import read_sweep, sweep_file_path
 from harness.core.atomic_write import write_json
 from harness.tracking.record import Record
 
@@ -26,7 +26,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
     found: list[tuple[str, int]] = []
 
     def run(name: str, profile: str) -> int:
-        members = [member for member in expand(name, profile).members if member.cell != UNTRAINED]
+        members = [member for member in expand_table(name, profile).members if member.cell != UNTRAINED_CELL]
         found.append((name, len(members)))
         for member in members:
             assert member.pretraining is not None
@@ -44,8 +44,10 @@ def test_the_best_combination_gets_seeds_of_its_own(executed: list[tuple[str, in
     """Check that the combination with the best held-out score is trained with seeds that the search has not used."""
     assert main(["search", "byol_r50_300ep", *OVER, "--trials", "5", "--seeds", "2", "--name", "mine"]) == 0
     assert executed == [("mine", 5), ("mine-best", 2)]
-    rates = [m.pretraining.optimizer.base_lr for m in expand("mine", "laptop").members if m.pretraining]
-    best = [(m.seed, m.pretraining.optimizer.base_lr) for m in expand("mine-best", "laptop").members if m.pretraining]
+    rates = [m.pretraining.optimizer.base_lr for m in expand_table("mine", "laptop").members if m.pretraining]
+    best = [
+        (m.seed, m.pretraining.optimizer.base_lr) for m in expand_table("mine-best", "laptop").members if m.pretraining
+    ]
     assert best == [(1, max(rates)), (2, max(rates))]
 
 
@@ -53,11 +55,11 @@ def test_a_search_continues(executed: list[tuple[str, int]]) -> None:
     """Check that the same command and the name of a search continue it, and that trials can be added."""
     command = ["search", "byol_r50_300ep", *OVER, "--trials", "3", "--name", "mine"]
     assert main(command) == 0
-    first = read_sweep(declaration("mine"))[0]
+    first = read_sweep(sweep_file_path("mine"))[0]
     assert main(command) == 0
-    assert read_sweep(declaration("mine"))[0] == first
+    assert read_sweep(sweep_file_path("mine"))[0] == first
     assert main(["search", "mine", "--trials", "6"]) == 0
-    longer = read_sweep(declaration("mine"))[0]
+    longer = read_sweep(sweep_file_path("mine"))[0]
     assert {name: values[:3] for name, values in longer.paired.items()} == first.paired
     assert [count for name, count in executed if name == "mine"] == [3, 3, 6]
 
@@ -70,10 +72,10 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
     each = json.loads(capsys.readouterr().out)["gpu_hours"]
     assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(4.5 * each), "--name", "mine"]) == 0
     assert executed == [("mine", 4), ("mine-best", 3)]
-    *_, third, last = (member for member in expand("mine", "laptop").members if member.cell != UNTRAINED)
+    *_, third, last = (member for member in expand_table("mine", "laptop").members if member.cell != UNTRAINED_CELL)
     assert third.pretraining
     half = int(third.pretraining.updates // 2)
-    write_json(stopped_file("mine", "laptop"), {third.subject_key: half, last.subject_key: half})
+    write_json(stopped_trainings_path("mine", "laptop"), {third.subject_key: half, last.subject_key: half})
     del executed[:]
     assert main(["search", "mine"]) == 0
     # the two stopped trainings leave half of their own cost and all of their evaluations' cost

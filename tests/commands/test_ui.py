@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -69,7 +69,7 @@ def test_the_web_interface(tmp_path: Path, runs: RunsFolder, write: Callable[...
         assert interface.stdout.readline() == "starting MLflow ...\n"
         page = interface.stdout.readline().split()[5]
         experiment = page.removeprefix(f"{address}/#/experiments/").removesuffix("/runs")
-        keys = [write(spec, "done").key for spec in expand("5b", "laptop", 1, "byol").runs().values()]
+        keys = [write(spec, "done").key for spec in expand_table("5b", "laptop", 1, "byol").runs().values()]
         sync_runs(
             runs, open_tracking_store(address), keys, {keys[0]: {"table.5b": "byol", "mlflow.runName": "table5b/byol"}}
         )

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.cells import UNTRAINED
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Expansion
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.config.table_file import table_ids
@@ -27,13 +27,13 @@ Write = Callable[[str], None]
 RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").glob("*.yaml"))
 
 
-def _subjects(expansion: Expansion) -> dict[str, Pretrain]:
+def _subjects(expansion: ExpandedTable) -> dict[str, Pretrain]:
     return {m.cell: m.subject for m in expansion.members if m.seed == 0 and isinstance(m.subject, Pretrain)}
 
 
 def test_the_baseline_has_the_values_of_the_paper() -> None:
     """Check every value of the paper's 300-epoch baseline (its appendices A to C and Table 6)."""
-    byol = _subjects(expand("5b", "imagenet", 1, "byol"))["byol"]
+    byol = _subjects(expand_table("5b", "imagenet", 1, "byol"))["byol"]
     assert (byol.data.dataset, byol.data.split, byol.data.image_size) == ("imagenet", "train+valid", 224)
     assert (byol.model.encoder, byol.model.width) == ("resnet50", 1)
     assert byol.model.projector == byol.model.predictor == (4096, 256)
@@ -50,7 +50,7 @@ def test_the_baseline_has_the_values_of_the_paper() -> None:
 
 def test_the_supervised_recipe_has_the_values_of_the_paper() -> None:
     """Check the values that Appendix D.2 of the paper gives for the supervised baselines of Table 9."""
-    run = _subjects(expand("extras", "imagenet", 1, "supervised"))["supervised"]
+    run = _subjects(expand_table("extras", "imagenet", 1, "supervised"))["supervised"]
     assert (run.objective.name, run.objective.label_smoothing, run.optimizer.name) == ("supervised", 0.1, "sgd")
     assert (run.optimizer.momentum, run.optimizer.weight_decay, run.optimizer.base_lr) == (0.9, 1e-4, 0.1)
     assert (run.schedule.epochs, run.schedule.warmup_epochs, run.schedule.decay) == (200, 5, "cosine")
@@ -65,9 +65,9 @@ def test_large_supervised_baselines_have_randaugment() -> None:
 
     According to Appendix C.2 of the paper, all large baselines use RandAugment.
     """
-    cells = _subjects(expand("9", "imagenet", 1))
+    cells = _subjects(expand_table("9", "imagenet", 1))
     smallest = cells["supervised_50x1"]
-    assert smallest == _subjects(expand("extras", "imagenet", 1, "supervised"))["supervised"]
+    assert smallest == _subjects(expand_table("extras", "imagenet", 1, "supervised"))["supervised"]
     for name, run in cells.items():
         if name.startswith("supervised") and run != smallest:
             view = run.data.views.first
@@ -79,7 +79,7 @@ def test_large_supervised_baselines_have_randaugment() -> None:
 def test_the_imagenette_profile_has_the_settings_of_the_release(table: Write) -> None:
     """Check that profile imagenette has the settings of DeepMind's small example, whose README reports 92.3 top-1."""
     table("  - {id: only, recipe: byol_r50_1000ep}\n")
-    run = _subjects(expand("5b", "imagenette", 1))["only"]
+    run = _subjects(expand_table("5b", "imagenette", 1))["only"]
     assert (run.data.dataset, run.data.image_size, run.data.split) == ("imagenette", 128, "train+valid")
     assert (run.model.encoder, run.model.projector) == ("resnet18", (4096, 256))
     assert (run.schedule.epochs, run.schedule.update_batch, run.schedule.statistics_batch) == (1000, 256, 256)
@@ -89,18 +89,20 @@ def test_the_imagenette_profile_has_the_settings_of_the_release(table: Write) ->
 
 def test_a_profile_extends_another() -> None:
     """Check that `cpu-evening` has its own values first, then those of `gpu-day`, then those of `cifar10`."""
-    runs = {name: _subjects(expand("5b", name, 1, "byol"))["byol"] for name in ("cpu-evening", "gpu-day", "cifar10")}
+    runs = {
+        name: _subjects(expand_table("5b", name, 1, "byol"))["byol"] for name in ("cpu-evening", "gpu-day", "cifar10")
+    }
     small, usual, large = runs.values()
     assert [run.model.encoder for run in runs.values()] == ["resnet_tiny", "resnet18_cifar", "resnet18"]
     assert [run.data.image_size for run in runs.values()] == [32, 32, 96]
     assert small.optimizer == usual.optimizer == large.optimizer
-    raft = [_subjects(expand("raft1", name, 1, "byol"))["byol"] for name in ("gpu-day", "cifar10")]
+    raft = [_subjects(expand_table("raft1", name, 1, "byol"))["byol"] for name in ("gpu-day", "cifar10")]
     assert [run.schedule.epochs for run in raft] == [150, 300], "its own general rules precede special ones of its base"
 
 
 def test_conversions_of_the_laptop_profile() -> None:
     """Check the values that the laptop profile computes from the paper's values, for every kind of conversion."""
-    byol = _subjects(expand("5b", "laptop", 1, "byol"))["byol"]
+    byol = _subjects(expand_table("5b", "laptop", 1, "byol"))["byol"]
     assert (byol.data.dataset, byol.data.image_size, byol.model.encoder) == ("digits", 16, "resnet_tiny")
     assert byol.data.views.second.crop_area == (0.4, 1.0)
     assert byol.model.projector == byol.model.predictor == (256, 16)
@@ -122,7 +124,7 @@ def test_conversions_preserve_the_ratio_to_the_recipe(table: Write) -> None:
         "  - {id: smallest, set: {schedule.statistics_batch: 64}}\n"
         "  - {id: heads, set: {model.projector: [2048, 64], model.predictor: [64]}}\n"
     )
-    cells = _subjects(expand("5b", "laptop"))
+    cells = _subjects(expand_table("5b", "laptop"))
     assert cells["lr"].optimizer.base_lr == 0.5
     assert cells["wd"].optimizer.weight_decay == 0.0
     assert cells["tau"].objective.tau_base == 0.995
@@ -138,21 +140,21 @@ def test_a_value_of_0_stays_0(table: Write) -> None:
     If a cell replaces a recipe's 0 by another weight decay, an error is raised, because their ratio is undefined.
     """
     table("  - {id: raft, recipe: raft_r18_300ep, set: {}}\n")
-    assert _subjects(expand("5b", "laptop"))["raft"].optimizer.weight_decay == 0.0
+    assert _subjects(expand_table("5b", "laptop"))["raft"].optimizer.weight_decay == 0.0
     table("  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.weight_decay: 1.0e-6}}\n")
     with pytest.raises(ConfigError, match=r"laptop.yaml:\d+: .*relative requires a recipe value that is not 0.0"):
-        expand("5b", "laptop")
+        expand_table("5b", "laptop")
 
 
 def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
     """Check that a profile's rules for a single recipe take precedence over its rules for all recipes."""
     table("  - {id: byol, set: {}}\n  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.base_lr: 6.0e-4}}\n")
-    cells = _subjects(expand("5b", "laptop"))
+    cells = _subjects(expand_table("5b", "laptop"))
     assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-3)
     assert (cells["raft"].schedule.update_batch, cells["raft"].schedule.epochs) == (64, 40)
     assert cells["raft"].model.projector == (128, 32)
-    assert expand("raft1", "laptop", 1, "byol").members[0].evaluation.learning_rates == (5e-3,)
-    assert expand("5b", "laptop", 1, "byol").members[0].evaluation.learning_rates == (0.4, 0.3, 0.2, 0.1, 0.05)
+    assert expand_table("raft1", "laptop", 1, "byol").members[0].evaluation.learning_rates == (5e-3,)
+    assert expand_table("5b", "laptop", 1, "byol").members[0].evaluation.learning_rates == (0.4, 0.3, 0.2, 0.1, 0.05)
 
 
 def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> None:
@@ -164,13 +166,13 @@ def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> 
     )
     shorter = "{factor: 0.5, floor: 0, when: {model.predictor: [256], schedule.epochs: 300}}"
     edit("profiles/laptop.yaml", "{table: {10: 2, 0: 0}}", shorter)
-    cells = _subjects(expand("5b", "laptop"))
+    cells = _subjects(expand_table("5b", "laptop"))
     assert {name: cell.schedule.warmup_epochs for name, cell in cells.items()} == {"mlp": 10, "linear": 5, "longer": 10}
 
 
 def test_the_general_conversion_applies_if_the_recipe_s_own_does_not(tuned_profile: str) -> None:
     """Check that a profile's rule for all recipes applies if the condition of its rule for one recipe is not met."""
-    cells = _subjects(expand("raft1", tuned_profile))
+    cells = _subjects(expand_table("raft1", tuned_profile))
     assert {cells[name].objective.tau_base for name in ("byol_np", "raft_np", "byol_prime_np")} == {0.5}
     assert {cells[name].objective.tau_base for name in ("byol", "raft", "byol_lp")} == {0.98}
 
@@ -185,7 +187,7 @@ def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
 def test_a_cell_can_set_optional_fields(table: Write) -> None:
     """Check that a cell can set optional fields that its recipe does not name."""
     table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
-    member = expand("5b", "laptop", 1, "only").members[0]
+    member = expand_table("5b", "laptop", 1, "only").members[0]
     assert isinstance(member.subject, Pretrain)
     assert (member.subject.objective.normalization, member.subject.schedule.decay) == ("none", "none")
     assert member.evaluation.optimizer == "adam"
@@ -196,13 +198,13 @@ def test_a_cell_can_set_optional_fields(table: Write) -> None:
 def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:
     """Check that every profile can convert every recipe, including recipes that no table uses yet."""
     table(f"  - {{id: only, recipe: {recipe}, set: {{}}}}\n")
-    assert _subjects(expand("5b", profile))["only"].optimizer.base_lr > 0
+    assert _subjects(expand_table("5b", profile))["only"].optimizer.base_lr > 0
 
 
 def test_null_values_are_not_converted(table: Write) -> None:
     """Check that profiles leave settings that are null unchanged, such as tau without a moving-average target."""
     table("  - {id: only, set: {objective.target: online, objective.tau_base: null}}\n")
-    assert _subjects(expand("5b", "laptop"))["only"].objective.tau_base is None
+    assert _subjects(expand_table("5b", "laptop"))["only"].objective.tau_base is None
 
 
 def test_grid(table: Write) -> None:
@@ -211,8 +213,8 @@ def test_grid(table: Write) -> None:
         '  - {id: "b{beta}_t{temperature}", set: {objective.predictor: false},'
         " grid: {objective.beta: [0.5, 1.0], objective.temperature: [0.1, 0.3]}}\n"
     )
-    expansion = expand("5b", "imagenet")
-    assert expansion.cells == declared_cells("5b") == ("b0.5_t0.1", "b0.5_t0.3", "b1.0_t0.1", "b1.0_t0.3")
+    expansion = expand_table("5b", "imagenet")
+    assert expansion.cells == declared_cell_ids("5b") == ("b0.5_t0.1", "b0.5_t0.3", "b1.0_t0.1", "b1.0_t0.3")
     objective = _subjects(expansion)["b0.5_t0.3"].objective
     assert (objective.beta, objective.temperature, objective.predictor) == (0.5, 0.3, False)
 
@@ -234,7 +236,7 @@ def test_invalid_grids(table: Write, cell: str, problem: str) -> None:
     """Check that a grid is refused if its cells would have the same id, or if it has no cells."""
     table(f"  - {cell}\n")
     with pytest.raises(ConfigError) as caught:
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
     assert str(caught.value).startswith("experiments/tables/table5b.yaml:7: ")
     assert problem in str(caught.value)
 
@@ -242,7 +244,7 @@ def test_invalid_grids(table: Write, cell: str, problem: str) -> None:
 def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> None:
     """Check that two cells that differ only in their evaluation share one pretraining."""
     table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
-    expansion = expand("5b", "imagenet", 1)
+    expansion = expand_table("5b", "imagenet", 1)
     a, b = expansion.members
     assert a.subject_key == b.subject_key
     assert (a.evaluation.epochs, b.evaluation.epochs) == (80, 90)
@@ -252,7 +254,7 @@ def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> N
 def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     """Check that a cell can use another evaluation than the rest of its table, as in Table 13."""
     table("  - {id: a}\n  - {id: b, evaluation: linear_places365, evaluate: {epochs: 90}}\n")
-    a, b = (member.evaluation for member in expand("5b", "imagenet", 1).members)
+    a, b = (member.evaluation for member in expand_table("5b", "imagenet", 1).members)
     assert isinstance(a, Linear)
     assert isinstance(b, Linear)
     assert a.subject == b.subject
@@ -263,7 +265,7 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
 def test_a_cell_without_an_evaluation(table: Write) -> None:
     """Check that a cell with `evaluation: none` has no evaluation and shows the accuracy that its training reports."""
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
-    expansion = expand("5b", "imagenet", 1)
+    expansion = expand_table("5b", "imagenet", 1)
     byol, supervised = expansion.members
     assert supervised.evaluation == supervised.subject
     assert supervised.evaluation_key == supervised.subject_key
@@ -283,7 +285,7 @@ def test_cells_that_need_an_evaluation(table: Write, cell: str, problem: str) ->
     """Check that `evaluation: none` is refused for untrained encoders and for cells that change evaluation settings."""
     table(f"  - {cell}\n")
     with pytest.raises(ConfigError) as caught:
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
     assert str(caught.value) == f"experiments/tables/table5b.yaml:7: cell 'x': evaluation 'none' {problem}"
 
 
@@ -291,8 +293,8 @@ def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
     """Check that Table 7's linear evaluation adds pretraining's augmentations to the evaluation's crop and flip."""
     table("  - {id: plain}\n  - {id: changed, evaluate: {data.view: byol.first}}\n")
     for profile, crop, flip in (("imagenet", (0.08, 1.0), 0.5), ("laptop", (0.4, 1.0), 0.0)):
-        plain, changed = (member.evaluation for member in expand("5b", profile, 1).members[:2])
-        subject = _subjects(expand("5b", profile, 1))["plain"]
+        plain, changed = (member.evaluation for member in expand_table("5b", profile, 1).members[:2])
+        subject = _subjects(expand_table("5b", profile, 1))["plain"]
         assert isinstance(plain, Linear)
         assert isinstance(changed, Linear)
         assert plain.data.view is None
@@ -305,20 +307,20 @@ def test_an_evaluation_must_name_one_of_the_two_views(table: Write, view: str) -
     """Check that `data.view` must name one of the two views of pretraining."""
     table(f"  - {{id: x, evaluate: {{data.view: {view}}}}}\n")
     with pytest.raises(ConfigError, match=r"table5b.yaml:7: data.view: .* byol.first or byol.second"):
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
 
 
 def test_a_cell_can_change_its_views(table: Write) -> None:
     """Check that a cell can take its augmentations from a file, and change the probability of one of them."""
     table("  - {id: a, set: {data.views: byol, data.views.second.blur: 0.5}}\n")
-    views = _subjects(expand("5b", "imagenet"))["a"].data.views
+    views = _subjects(expand_table("5b", "imagenet"))["a"].data.views
     assert (views.first.blur, views.second.blur) == (1.0, 0.5)
 
 
 def test_seeds_and_one_cell() -> None:
     """Check that SEEDS and CELL select runs without changing their keys."""
-    full = expand("5b", "laptop")
-    few = expand("5b", "laptop", 2, "simclr")
+    full = expand_table("5b", "laptop")
+    few = expand_table("5b", "laptop", 2, "simclr")
     assert few.seeds == (0, 1)
     assert few.cells == ("simclr",)
     assert [m for m in full.members if m.cell == "simclr" and m.seed < 2] == list(few.members)
@@ -327,21 +329,21 @@ def test_seeds_and_one_cell() -> None:
 
 def test_the_untrained_encoder() -> None:
     """Check that a profile can add a cell for the untrained encoder, which has evaluations but no training."""
-    full = expand("5b", "laptop")
-    rows = [member for member in full.members if member.cell == UNTRAINED]
-    assert full.cells[-1] == UNTRAINED
+    full = expand_table("5b", "laptop")
+    rows = [member for member in full.members if member.cell == UNTRAINED_CELL]
+    assert full.cells[-1] == UNTRAINED_CELL
     assert [member.seed for member in rows] == [0, 1, 2]
     assert all(isinstance(member.subject, RandomEncoder) for member in rows)
     assert not {member.subject_key for member in rows} & full.runs().keys()
-    assert UNTRAINED not in expand("5b", "imagenet").cells
-    assert UNTRAINED not in declared_cells("5b")
+    assert UNTRAINED_CELL not in expand_table("5b", "imagenet").cells
+    assert UNTRAINED_CELL not in declared_cell_ids("5b")
 
 
 def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
     """Check that a profile adds no untrained encoder to a table that declares untrained encoders itself."""
     table("  - {id: rand, untrained: true}\n  - {id: small, recipe: raft_r18_300ep, untrained: true}\n")
     for profile in ("laptop", "imagenet"):
-        expansion = expand("5b", profile, 2)
+        expansion = expand_table("5b", profile, 2)
         assert expansion.cells == ("rand", "small")
         assert [spec.kind for spec in expansion.runs().values()] == ["linear"] * len(expansion.runs())
     encoders = [member.subject for member in expansion.members]
@@ -357,7 +359,7 @@ def test_an_untrained_encoder_has_no_settings(table: Write, change: str) -> None
     """Check that a cell with an untrained encoder cannot change training settings, which would have no effect."""
     table(f"  - {{id: x, untrained: true, {change}}}\n")
     with pytest.raises(ConfigError, match=r"table5b.yaml:7: an untrained encoder has no settings; name another recipe"):
-        expand("5b", "laptop")
+        expand_table("5b", "laptop")
 
 
 def test_tables_are_in_the_order_of_the_paper(edit: Callable[[str, str, str], None]) -> None:
@@ -374,8 +376,8 @@ def test_tables_are_in_the_order_of_the_paper(edit: Callable[[str, str, str], No
 )
 def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
     """Check that a cell counts as being at the paper's scale only if the profile changes none of its settings."""
-    members = expand(table, profile).members
-    assert len({m.cell for m in members if m.at_paper_scale and m.cell != UNTRAINED}) == cells
+    members = expand_table(table, profile).members
+    assert len({m.cell for m in members if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells
 
 
 def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
@@ -386,7 +388,7 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
     grid: {evaluate.data.dataset: [dtd, pets], objective.tau_base: [0.9, 0.99]}
 """
     )
-    found = expand("5b", "imagenet", 1)
+    found = expand_table("5b", "imagenet", 1)
     assert found.cells == ("dtd_0.9", "dtd_0.99", "pets_0.9", "pets_0.99")
     for member in found.members:
         assert isinstance(member.subject, Pretrain)
@@ -411,4 +413,4 @@ def test_invalid_grids_of_evaluations(table: Callable[[str], None], cell: str, m
     """Check that mistakes in a grid of evaluations are reported with file, line and key."""
     table(f"  - {{id: only, evaluation: transfer_linear, {cell}}}\n")
     with pytest.raises(ConfigError, match=rf"table5b\.yaml:7: .*{re.escape(message)}"):
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import numpy as np
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.specs.choice import Choice
@@ -25,7 +25,7 @@ Edit = Callable[[str, str, str], None]
 RECORDS = {"segmentation": "mask", "detection": "boxes", "depth": "depth"}
 
 
-def evaluations(expansion: Expansion, cell: str) -> list[str]:
+def evaluations(expansion: ExpandedTable, cell: str) -> list[str]:
     return [member.evaluation_key for member in expansion.members if member.cell == cell]
 
 
@@ -36,7 +36,7 @@ def test_the_segmentation_protocol_of_the_paper() -> None:
     The networks are compared on 2119 images, and the best learning rate is used to train again on the splits `train`
     and `valid` together.
     """
-    member = expand("4a", "imagenet", cell="byol_segmentation").members[0]
+    member = expand_table("4a", "imagenet", cell="byol_segmentation").members[0]
     tried = [one for one in member.candidates if isinstance(one, Segmentation)]
     np.testing.assert_allclose([one.learning_rate for one in tried], np.logspace(-3, -1, 5), rtol=2e-5)
     assert {(one.steps, one.batch, one.crop, one.weight_decay) for one in tried} == {(30_000, 16, 513, 1e-4)}
@@ -49,13 +49,13 @@ def test_the_segmentation_protocol_of_the_paper() -> None:
 
 def test_the_detection_and_depth_protocols_of_the_paper() -> None:
     """Check the paper's settings for detection on VOC 2007's trainval and for depth on all training frames of NYU."""
-    detection = expand("4a", "imagenet", cell="byol_detection").members[0].evaluation
+    detection = expand_table("4a", "imagenet", cell="byol_detection").members[0].evaluation
     assert isinstance(detection, Detection)
     assert [round(drop * detection.steps) for drop in detection.drops] == [1_000_000, 1_200_000]
     assert (detection.steps, detection.edges, detection.learning_rate) == (1_500_000, (480, 1024), 1e-3)
     assert not detection.frozen, "the main text of the paper fine-tunes the encoder"
     assert DATASETS[detection.data.dataset].images(detection.data.train) == 5011
-    depth = expand("4b", "imagenet", cell="byol").members[0].evaluation
+    depth = expand_table("4b", "imagenet", cell="byol").members[0].evaluation
     assert isinstance(depth, Depth)
     assert (depth.steps, depth.batch, depth.learning_rate, depth.weight_decay) == (7500, 256, 0.16, 5e-4)
     assert (depth.frame, depth.crop) == ((240, 320), (228, 304))
@@ -64,10 +64,10 @@ def test_the_detection_and_depth_protocols_of_the_paper() -> None:
 
 def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
     """Check that naming another dataset in depth_nyu.yaml leads to new runs for depth estimation at every profile."""
-    keys = {profile: evaluations(expand("4b", profile), "byol") for profile in profile_names()}
+    keys = {profile: evaluations(expand_table("4b", profile), "byol") for profile in profile_names()}
     edit("evaluations/depth_nyu.yaml", "nyu-depth", "nyu-depth-labelled")
     for profile, before in keys.items():
-        expansion = expand("4b", profile)
+        expansion = expand_table("4b", profile)
         spec = expansion.members[0].evaluation
         assert isinstance(spec, Depth)
         twin = "-stand-in" if profile == "laptop" else ""
@@ -77,8 +77,8 @@ def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
 
 def test_the_five_seeds_share_one_pretraining() -> None:
     """Check that Table 4a repeats the segmentation with five seeds, always with the encoder pretrained for Table 3."""
-    expansion = expand("4a", "imagenet")
-    of_three = {member.cell: member.subject_key for member in expand("3", "imagenet").members}
+    expansion = expand_table("4a", "imagenet")
+    of_three = {member.cell: member.subject_key for member in expand_table("3", "imagenet").members}
     for method in ("byol", "simclr_repro"):
         cells = {f"{method}_segmentation": 5, f"{method}_detection": 1}
         members = [member for member in expansion.members if member.cell in cells]
@@ -88,12 +88,12 @@ def test_the_five_seeds_share_one_pretraining() -> None:
             assert [member.seed for member in members if member.cell == cell] == list(range(seeds))
         seeds_of = {one.seed for member in members for one in member.candidates}
         assert seeds_of == set(range(5)), "each seed must have its own candidates"
-    assert [len(expand("4a", "imagenet", seeds).members) for seeds in (1, 2)] == [4, 6]
+    assert [len(expand_table("4a", "imagenet", seeds).members) for seeds in (1, 2)] == [4, 6]
 
 
 def test_the_number_of_runs() -> None:
     """Check how many runs of each kind Tables 4a and 4b need, for example 4 pretrainings and 50 segmentations."""
-    runs = [*expand("4a", "imagenet").runs().values(), *expand("4b", "imagenet").runs().values()]
+    runs = [*expand_table("4a", "imagenet").runs().values(), *expand_table("4b", "imagenet").runs().values()]
     counted = Counter(spec.kind for spec in runs)
     assert counted == {"pretrain": 4, "segmentation": 50, "choice": 10, "detection": 2, "depth": 2}
 
@@ -102,14 +102,14 @@ def test_the_number_of_runs() -> None:
 @pytest.mark.parametrize(("short", "long"), [("4a", "11"), ("4b", "12")])
 def test_tables_11_and_12_share_the_runs_of_table_4(short: str, long: str, profile: str) -> None:
     """Check that Tables 11 and 12, which quote more published numbers, have the same runs as Tables 4a and 4b."""
-    assert expand(short, profile).runs() == expand(long, profile).runs()
+    assert expand_table(short, profile).runs() == expand_table(long, profile).runs()
 
 
 @pytest.mark.parametrize("profile", profile_names())
 def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
     """Check that every profile has datasets for Tables 4a, 4b and `detection`, with masks, boxes and depths."""
     for table in ("4a", "4b", "detection"):
-        for member in expand(table, profile).members:
+        for member in expand_table(table, profile).members:
             facts = DATASETS[member.evaluation.data.dataset]
             assert facts.record == RECORDS[member.evaluation.evaluation]
             assert facts.stand_in == (profile == "laptop")
@@ -119,8 +119,11 @@ def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
 
 def test_the_detection_table_has_different_runs() -> None:
     """Check that each row of the detection table has a different run, and that the first run is also in Table 4a."""
-    rows = {member.cell: member for member in expand("detection", "imagenet").members}
-    assert rows["finetuned"].evaluation_key == expand("4a", "imagenet", cell="byol_detection").members[0].evaluation_key
+    rows = {member.cell: member for member in expand_table("detection", "imagenet").members}
+    assert (
+        rows["finetuned"].evaluation_key
+        == expand_table("4a", "imagenet", cell="byol_detection").members[0].evaluation_key
+    )
     assert len({member.evaluation_key for member in rows.values()}) == 3
     changed = {name: member.evaluation for name, member in rows.items()}
     assert all(isinstance(spec, Detection) for spec in changed.values())
@@ -130,7 +133,7 @@ def test_the_detection_table_has_different_runs() -> None:
 @pytest.mark.parametrize(("table", "cell"), [("4a", "byol_segmentation"), ("4a", "byol_detection"), ("4b", "byol")])
 def test_a_spec_can_be_converted_and_read_back(table: str, cell: str) -> None:
     """Check that a run's settings survive conversion to plain data and back, as when they are sent to a worker."""
-    for spec in expand(table, "laptop", 1, cell).runs().values():
+    for spec in expand_table(table, "laptop", 1, cell).runs().values():
         assert spec_from(plain(spec)) == spec
 
 
@@ -177,7 +180,7 @@ def test_invalid_settings_are_reported(edit: Edit, name: str, old: str, new: str
     edit(f"evaluations/{name}.yaml", old, new)
     table, cell = CELLS[name]
     with pytest.raises(ConfigError, match=rf"{name}\.yaml:\d+: .*{message}"):
-        expand(table, "imagenet", None, cell)
+        expand_table(table, "imagenet", None, cell)
 
 
 @pytest.mark.parametrize(
@@ -205,12 +208,12 @@ def test_seeds_of_an_evaluation_without_seeds_are_refused(edit: Edit, old: str, 
     """Check that `seeds_of: evaluation` is refused if an evaluation has no seed, since all results would be equal."""
     edit("tables/table4a.yaml", old, new)
     with pytest.raises(ConfigError, match=rf"table4a\.yaml:\d+: .*{message}"):
-        expand("4a", "imagenet")
+        expand_table("4a", "imagenet")
 
 
 def test_seeds_are_normally_those_of_the_pretraining(edit: Edit) -> None:
     """Check that without `seeds_of` there is a separate pretraining for each seed."""
     edit("tables/table4a.yaml", "seeds_of: evaluation\n", "")
-    members = [member for member in expand("4a", "imagenet").members if member.cell == "byol_segmentation"]
+    members = [member for member in expand_table("4a", "imagenet").members if member.cell == "byol_segmentation"]
     assert len({member.subject_key for member in members}) == 5
     assert {one.seed for member in members for one in member.candidates} == {0}

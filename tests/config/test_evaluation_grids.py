@@ -9,15 +9,15 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.specs.choice import Choice
 from harness.specs.run_key import run_key
 from harness.specs.untrained import RandomEncoder
 
 
-def keys_of(expansion: Expansion) -> list[tuple[str, ...]]:
+def keys_of(expansion: ExpandedTable) -> list[tuple[str, ...]]:
     """Return, for each evaluation, the keys of the runs from which it selects the best."""
     found = []
     for member in expansion.members:
@@ -28,18 +28,20 @@ def keys_of(expansion: Expansion) -> list[tuple[str, ...]]:
 
 def test_the_candidates_of_table_2() -> None:
     """Check Table 2's protocol: each of five learning rates with 30 and with 50 epochs, in the order of the paper."""
-    member = expand("2a", "imagenet", cell="byol_10pct").members[0]
+    member = expand_table("2a", "imagenet", cell="byol_10pct").members[0]
     tried = [(one.learning_rate, one.epochs) for one in member.candidates]
     assert tried == [(rate, epochs) for rate in (0.01, 0.02, 0.05, 0.1, 0.005) for epochs in (30, 50)]
     assert {(one.batch, one.momentum, one.weight_decay) for one in member.candidates} == {(1024, 0.9, 0.0)}
     assert {one.data.train for one in member.candidates} == {"simclr-10"}
-    assert keys_of(expand("2a", "imagenet", cell="byol_10pct")) == [tuple(run_key(one) for one in member.candidates)]
+    assert keys_of(expand_table("2a", "imagenet", cell="byol_10pct")) == [
+        tuple(run_key(one) for one in member.candidates)
+    ]
     assert member.at_paper_scale
 
 
 def test_runs_are_listed_after_those_on_which_they_depend() -> None:
     """Check that each run is listed once, after all runs on which it depends, and that pretrainings come first."""
-    expansion = expand("fractions", "laptop")
+    expansion = expand_table("fractions", "laptop")
     runs = expansion.runs()
     kinds = [spec.kind for spec in runs.values()]
     assert "pretrain" not in kinds[kinds.count("pretrain") :]
@@ -54,19 +56,19 @@ def test_runs_are_listed_after_those_on_which_they_depend() -> None:
 def test_choices_share_their_candidates() -> None:
     """Check that Table 8 and two figures use the same runs for fine-tuning on all labels."""
     cells = [("8", "byol"), ("fractions", "byol_100"), ("fractions_encoders", "byol_50x1_100")]
-    eight, four, five = (keys_of(expand(table, "imagenet", cell=cell)) for table, cell in cells)
+    eight, four, five = (keys_of(expand_table(table, "imagenet", cell=cell)) for table, cell in cells)
     assert eight == four == five
-    semi = expand("2a", "laptop", cell="byol_10pct").members[0]
-    share = expand("fractions", "laptop", cell="byol_10").members[0]
+    semi = expand_table("2a", "laptop", cell="byol_10pct").members[0]
+    share = expand_table("fractions", "laptop", cell="byol_10").members[0]
     assert semi.candidates == share.candidates, "both cells use the same labels at the laptop profile"
     assert semi.evaluation_key != share.evaluation_key, "the evaluations have different names"
 
 
 def test_other_candidates_give_another_choice(edit: Callable[[str, str, str], None]) -> None:
     """Check that the run that selects the best learning rate gets a new key if other learning rates are tried."""
-    before = expand("8", "imagenet", cell="byol").members[0]
+    before = expand_table("8", "imagenet", cell="byol").members[0]
     edit("evaluations/finetune_imagenet.yaml", "[0.01, 0.02, 0.05, 0.1, 0.005]", "[0.01, 0.02, 0.05, 0.1]")
-    after = expand("8", "imagenet", cell="byol").members[0]
+    after = expand_table("8", "imagenet", cell="byol").members[0]
     assert set(after.candidates) < set(before.candidates)
     assert after.evaluation_key != before.evaluation_key
 
@@ -76,7 +78,7 @@ def test_the_candidates_of_transfer() -> None:
 
     The weight decays are 0 and seven values that are divided by the learning rate.
     """
-    member = expand("3", "imagenet", cell="finetune_byol_dtd").members[0]
+    member = expand_table("3", "imagenet", cell="finetune_byol_dtd").members[0]
     tried = [(one.learning_rate, one.weight_decay) for one in member.candidates]
     rates, decays = np.logspace(-4, -1, 7), (0.0, *np.logspace(-6, -3, 7))
     expected = [(rate, decay / rate) for rate, decay in itertools.product(rates, decays)]
@@ -91,7 +93,7 @@ def test_the_candidates_of_transfer() -> None:
 
 def test_the_number_of_runs_of_table_3() -> None:
     """Check the runs of Table 3: 2 pretrainings, 24 logistic regressions, and 36 choices among 56 fine-tunings each."""
-    runs = expand("3", "imagenet").runs().values()
+    runs = expand_table("3", "imagenet").runs().values()
     kinds = [spec.kind for spec in runs]
     counted = {kind: kinds.count(kind) for kind in kinds}
     assert counted == {"pretrain": 2, "logistic": 24, "finetune": 36 * 56, "choice": 36}
@@ -100,7 +102,7 @@ def test_the_number_of_runs_of_table_3() -> None:
 
 def test_an_untrained_encoder_can_be_fine_tuned() -> None:
     """Check that the row `Random init` fine-tunes an untrained encoder, with the same settings to try as for BYOL."""
-    random, byol = (expand("3", "imagenet", cell=f"finetune_{one}_pets").members[0] for one in ("random", "byol"))
+    random, byol = (expand_table("3", "imagenet", cell=f"finetune_{one}_pets").members[0] for one in ("random", "byol"))
     assert random.subject == RandomEncoder(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
     moved = [replace(one, subject=byol.subject_key) for one in random.candidates]
     assert tuple(moved) == byol.candidates
@@ -118,12 +120,12 @@ def test_a_dataset_without_class_labels_is_refused(
     edit("tables/table3.yaml", rest, f"{rest}{dataset}, ")
     wanted = rf"table3\.yaml:\d+: data\.dataset: {dataset} has no class labels; its record type is "
     with pytest.raises(ConfigError, match=wanted):
-        expand("3", "imagenet")
+        expand_table("3", "imagenet")
 
 
 def test_a_profile_adds_no_untrained_encoder_to_fine_tunings() -> None:
     """Check that a profile adds no untrained encoder to a table whose evaluations fine-tune the encoder."""
-    assert expand("8", "laptop").cells == ("simclr_repro", "byol")
+    assert expand_table("8", "laptop").cells == ("simclr_repro", "byol")
 
 
 @pytest.mark.parametrize(
@@ -147,7 +149,7 @@ def test_invalid_settings_of_transfer(edit: Callable[[str, str, str], None], old
     """Check that invalid and missing settings of a fine-tuning are reported with file and line."""
     edit("evaluations/transfer_finetune.yaml", old, new)
     with pytest.raises(ConfigError, match=rf"transfer_finetune\.yaml:\d+: .*{message}"):
-        expand("3", "imagenet", None, "finetune_byol_cars")
+        expand_table("3", "imagenet", None, "finetune_byol_cars")
 
 
 def test_a_division_without_effect_is_refused(edit: Callable[[str, str, str], None]) -> None:
@@ -155,7 +157,7 @@ def test_a_division_without_effect_is_refused(edit: Callable[[str, str, str], No
     decays = "[0.0, 1.0e-6, 3.1623e-6, 1.0e-5, 3.1623e-5, 1.0e-4, 3.1623e-4, 1.0e-3]"
     edit("evaluations/transfer_finetune.yaml", decays, "[0.0]")
     with pytest.raises(ConfigError, match="over_learning_rate: has no effect if every weight decay is 0"):
-        expand("3", "imagenet", None, "finetune_byol_cars")
+        expand_table("3", "imagenet", None, "finetune_byol_cars")
 
 
 @pytest.mark.parametrize(
@@ -175,7 +177,7 @@ def test_invalid_settings_of_a_logistic_regression(
     """Check that invalid settings of the logistic regression are reported with file and line."""
     edit("evaluations/transfer_linear.yaml", old, new)
     with pytest.raises(ConfigError, match=rf"transfer_linear\.yaml:\d+: .*{message}"):
-        expand("3", "imagenet", None, "linear_byol_cars")
+        expand_table("3", "imagenet", None, "linear_byol_cars")
 
 
 @pytest.mark.parametrize(
@@ -204,4 +206,4 @@ def test_invalid_settings_of_a_fine_tuning(
     """Check that invalid settings of a fine-tuning are reported with file and line before a sweep starts."""
     edit("evaluations/finetune_imagenet.yaml", old, new)
     with pytest.raises(ConfigError, match=rf"finetune_imagenet\.yaml:\d+: .*{message}"):
-        expand("8", "imagenet")
+        expand_table("8", "imagenet")

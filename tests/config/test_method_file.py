@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.method_file import method_settings, read_copy
+from harness.config.method_file import read_method_copy, read_method_settings
 from harness.core.errors import ConfigError
 from harness.specs.own_method import MethodSource
 from harness.specs.run_key import plain
@@ -22,7 +22,7 @@ def read(tmp_path: Path, text: str) -> dict[str, object]:
     """Return the settings that follow from a file with this text."""
     path = tmp_path / "mine.py"
     path.write_text(text)
-    return method_settings(path, "mine.py")
+    return read_method_settings(path, "mine.py")
 
 
 def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
@@ -78,9 +78,9 @@ def test_an_edited_copy_is_refused(tmp_path: Path) -> None:
     """Check that the copy in the folder of a run is used only if it is the file with which the run was planned."""
     (tmp_path / "method.py").write_text("x = 1")
     sha256 = hashlib.sha256(b"x = 1").hexdigest()
-    assert read_copy(tmp_path / "method.py", sha256) == b"x = 1"
+    assert read_method_copy(tmp_path / "method.py", sha256) == b"x = 1"
     (tmp_path / "method.py").write_text("x = 2")
     with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
-        read_copy(tmp_path / "method.py", sha256)
+        read_method_copy(tmp_path / "method.py", sha256)
     with pytest.raises(ConfigError, match=r"none.py, the method of this run, cannot be read"):
-        read_copy(tmp_path / "none.py", sha256)
+        read_method_copy(tmp_path / "none.py", sha256)

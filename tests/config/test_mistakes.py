@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 
 Edit = Callable[[str, str, str], None]
@@ -151,7 +151,7 @@ def test_a_mistake_in_a_file(edit: Edit, mistake: str) -> None:
     before = Path("experiments", file).read_text(encoding="utf-8").partition(old)[0]
     edit(file, old, new)
     with pytest.raises(ConfigError) as caught:
-        expand("5b", "laptop")
+        expand_table("5b", "laptop")
     where, line, problem = str(caught.value).split(":", 2)
     first = before.count("\n") + 1
     assert where == f"experiments/{file}"
@@ -189,7 +189,7 @@ def test_a_mistake_in_a_cell(table: Callable[[str], None], change: str, profile:
     with pytest.raises(
         ConfigError, match=rf"^experiments/tables/table5b\.yaml:8: {re.escape(change.split(':', maxsplit=1)[0])}: "
     ):
-        expand("5b", profile)
+        expand_table("5b", profile)
 
 
 # Invalid settings for supervised training. The test writes each of them to line 9 of a table's file.
@@ -215,21 +215,21 @@ def test_settings_without_effect_on_supervised_training_are_refused(table: Calla
     with pytest.raises(
         ConfigError, match=rf"^experiments/tables/table5b\.yaml:9: {re.escape(change.split(':', maxsplit=1)[0])}: "
     ):
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
 
 
 def test_a_supervised_run_with_two_different_views_is_refused(table: Callable[[str], None]) -> None:
     """Check that a supervised run with two different views is refused, since it uses only the first."""
     table("  - {id: only, recipe: supervised_r50, set: {data.views: byol}}\n")
     with pytest.raises(ConfigError, match=r"views/byol.yaml:\d+: data.views.second: must be like data.views.first: "):
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
 
 
 def test_a_temperature_of_0_is_refused(table: Callable[[str], None]) -> None:
     """Check that a temperature of 0, by which InfoNCE would divide, is refused."""
     table("  - {id: only, set: {objective.beta: 1.0, objective.temperature: 0}}\n")
     with pytest.raises(ConfigError, match=r"table5b.yaml:7: objective.temperature: "):
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
 
 
 def test_unknown_names_get_a_suggestion(edit: Edit) -> None:
@@ -242,4 +242,4 @@ def test_unknown_names_get_a_suggestion(edit: Edit) -> None:
         (("5b", "laptop", 10**9), "SEEDS=1000000000: must be 1 to 1000"),
     ):
         with pytest.raises(ConfigError, match=f"^{re.escape(problem)}"):
-            expand(*arguments)
+            expand_table(*arguments)

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
-from harness.config.rehearsal import rehearsed
+from harness.config.expand import expand_table
+from harness.config.rehearsal import shorten_for_rehearsal
 from harness.config.table_file import table_ids
 from harness.specs.choice import Choice
 from harness.specs.linear import Linear
@@ -20,8 +20,8 @@ from harness.specs.run_key import run_key
 @given(st.sampled_from(table_ids()), st.sampled_from(["laptop", "imagenet"]))
 def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
     """Check that a rehearsal has a short run for every cell, with a key that no real run has."""
-    whole = expand(table, profile, seeds=1)
-    (short,) = rehearsed([whole])
+    whole = expand_table(table, profile, seeds=1)
+    (short,) = shorten_for_rehearsal([whole])
     assert [member.cell for member in short.members] == [member.cell for member in whole.members]
     assert 0 < len(short.runs()) <= len(whole.runs())
     assert not short.runs().keys() & whole.runs().keys()
@@ -37,10 +37,10 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
 
     For Table 5b at the paper's scale, eight short pretrainings and one short evaluation are enough.
     """
-    (short,) = rehearsed([expand("5b", "imagenet", seeds=1)])
+    (short,) = shorten_for_rehearsal([expand_table("5b", "imagenet", seeds=1)])
     kinds = [spec.kind for spec in short.runs().values()]
     assert (kinds.count("pretrain"), kinds.count("linear")) == (8, 1)
-    (five_a,) = rehearsed([expand("5a", "imagenet", seeds=1)])
+    (five_a,) = shorten_for_rehearsal([expand_table("5a", "imagenet", seeds=1)])
     assert sum(isinstance(spec, Pretrain) for spec in five_a.runs().values()) == 3, (
         "there are three forms: tau is 0, 1, or between them"
     )
@@ -49,10 +49,10 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
 @pytest.mark.parametrize("field", ["batch", "learning_rates"])
 def test_runs_that_differ_in_memory_have_separate_short_runs(field: str) -> None:
     """Check that a rehearsal has separate short runs for settings that need different amounts of memory."""
-    whole = expand("5b", "imagenet", seeds=1, cell="byol")
+    whole = expand_table("5b", "imagenet", seeds=1, cell="byol")
     (member,) = whole.members
     assert isinstance(member.evaluation, Linear)
     other = replace(member.evaluation, **{field: {"batch": 2048, "learning_rates": (0.1, 0.2)}[field]})
     both = replace(whole, members=(member, replace(member, cell="other", evaluation=other)))
-    (short,) = rehearsed([both])
+    (short,) = shorten_for_rehearsal([both])
     assert len({one.evaluation_key for one in short.members}) == 2

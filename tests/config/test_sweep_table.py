@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.sweep_file import SweepFile, read_sweep
-from harness.config.sweep_table import as_table
+from harness.config.sweep_table import sweep_to_table
 from harness.core.errors import ConfigError
 
 VALUES = st.one_of(
@@ -31,7 +31,7 @@ def read(**told: Any) -> SweepFile:
 def combinations(**told: Any) -> list[dict[str, Any]]:
     """Return the values of each cell of a sweep."""
     text = yaml.safe_dump({"sweep": "mine", "recipe": "byol_r50_300ep", **told})
-    table, _ = as_table(*read_sweep(Path("sweep.yaml"), typed=text))
+    table, _ = sweep_to_table(*read_sweep(Path("sweep.yaml"), typed=text))
     return [{name: value for name, (value,) in cell.grid.items()} for cell in table.cells]
 
 
@@ -59,7 +59,7 @@ def test_a_written_sweep_is_read_as_the_same(grid: dict[str, Any], seeds: int) -
     sweep = read(grid=grid, seeds=seeds)
     again, document = read_sweep(Path("sweep.yaml"), typed=sweep.text())
     assert again == sweep
-    cells = as_table(again, document)[0].cells
+    cells = sweep_to_table(again, document)[0].cells
     assert len({cell.id for cell in cells}) == len(cells)
     assert len(cells) == math.prod(int(told[-1]) if isinstance(told, str) else len(told) for told in grid.values())
 
@@ -90,5 +90,5 @@ def test_a_mistake_in_a_file_is_reported_with_its_line(tmp_path: Path) -> None:
     """Check that the error for a value in a grid names the line of this value, and not the cell made from it."""
     path = tmp_path / "mine.yaml"
     path.write_text("sweep: mine\nrecipe: byol_r50_300ep\ngrid:\n  a: [1]\n  b: [2]\n")
-    _, document = as_table(*read_sweep(path))
+    _, document = sweep_to_table(*read_sweep(path))
     assert document.where("cells[0].grid.b").endswith("mine.yaml:5")

@@ -10,9 +10,9 @@ from itertools import pairwise
 
 import pytest
 
-from harness.config.cells import UNTRAINED
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Expansion
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
@@ -125,14 +125,14 @@ KNOWN_TO_DIFFER = [
 
 
 @pytest.fixture(scope="module")
-def paper_scale() -> dict[str, Expansion]:
+def paper_scale() -> dict[str, ExpandedTable]:
     """Return the runs of every table at the paper's scale with one seed."""
-    return {table: expand(table, "imagenet", 1) for table in table_ids()}
+    return {table: expand_table(table, "imagenet", 1) for table in table_ids()}
 
 
 @cache
 def _layout(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cells(table))
+    return read_table_layout(table, declared_cell_ids(table))
 
 
 @cache
@@ -144,11 +144,11 @@ def _recorded_keys(table: str) -> dict[str, dict[str, dict[str, dict[str, str]]]
     return keys
 
 
-def _keys(expansion: Expansion) -> dict[str, str]:
+def _keys(expansion: ExpandedTable) -> dict[str, str]:
     return {member.cell: member.subject_key for member in expansion.members}
 
 
-def _measured(expansion: Expansion) -> dict[str, str]:
+def _measured(expansion: ExpandedTable) -> dict[str, str]:
     """Return, for each cell, the key of the run that measures its accuracy: an evaluation or a supervised training."""
     return {member.cell: member.evaluation_key for member in expansion.members}
 
@@ -159,13 +159,13 @@ def test_the_numbers_of_the_paper_add_up(table: str) -> None:
     rows, count, total, spread = PAPER[table]
     numbers = [number for cell in _layout(table).paper.values() for number in cell.values()]
     assert len(_layout(table).paper) == rows
-    assert len(declared_cells(table)) == rows + (table == "raft1")
+    assert len(declared_cell_ids(table)) == rows + (table == "raft1")
     assert len(numbers) == count
     assert sum(number.mean for number in numbers) == pytest.approx(total, rel=1e-9)
     assert sum(number.half_range or 0 for number in numbers) == pytest.approx(spread, abs=1e-9)
 
 
-def test_the_baseline_is_one_run(paper_scale: dict[str, Expansion]) -> None:
+def test_the_baseline_is_one_run(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that thirteen tables share the run of the 300-epoch baseline, and all print the same result, 72.5."""
     keys = {_keys(paper_scale[table])[cell] for table, cell in BASELINES.items()}
     assert len(keys) == 1
@@ -174,12 +174,12 @@ def test_the_baseline_is_one_run(paper_scale: dict[str, Expansion]) -> None:
     assert {_layout(table).paper[cell]["linear_imagenet.top1"].mean for table, cell in BASELINES.items()} == {72.5}
 
 
-def test_a_copied_target_is_one_run(paper_scale: dict[str, Expansion]) -> None:
+def test_a_copied_target_is_one_run(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that cells with tau = 0, with a stop-gradient or with learning-rate multipliers of 1 share one run."""
     assert len({_keys(paper_scale[table])[cell] for table, cell in HARD_COPIES.items()}) == 1
 
 
-def test_tables_that_share_a_run_print_the_same_number(paper_scale: dict[str, Expansion]) -> None:
+def test_tables_that_share_a_run_print_the_same_number(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that the paper's top-1 of a run is the same in every table that contains the run.
 
     The paper prints many results in more than one table. If two of our table files give different numbers for the same
@@ -249,7 +249,7 @@ SAID: dict[tuple[str, str], Said] = {
 
 
 @pytest.mark.parametrize(("table", "column"), SAID)
-def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, Expansion], table: str, column: str) -> None:
+def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTable], table: str, column: str) -> None:
     """Check that the settings printed in a table's row are those with which the row's network is trained."""
     rows = _labels(table, column)
     for member in paper_scale[table].members:
@@ -257,7 +257,7 @@ def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, Expansion], 
             assert SAID[table, column](member.subject) == rows[member.cell], member.cell
 
 
-def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, Expansion]) -> None:
+def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of Table 7 says whether its linear evaluation uses extra augmentations and regularisation."""
     views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
     for member in paper_scale["7"].members:
@@ -278,7 +278,7 @@ TITLED: dict[str, Said] = {
 
 
 @pytest.mark.parametrize("table", TITLED)
-def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expansion], table: str) -> None:
+def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, ExpandedTable], table: str) -> None:
     """Check that the title above a group of table columns describes the runs in these columns."""
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
@@ -288,14 +288,16 @@ def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expansio
 
 
 @pytest.mark.parametrize(("table", "column"), [(t, c) for t in table_ids() for c in _layout(t).settings])
-def test_a_column_prints_the_field_that_it_names(paper_scale: dict[str, Expansion], table: str, column: str) -> None:
+def test_a_column_prints_the_field_that_it_names(
+    paper_scale: dict[str, ExpandedTable], table: str, column: str
+) -> None:
     """Check that the settings printed in a table are those that its runs use at the paper's scale.
 
     At smaller scales, tables print the profile's value after the paper's value, as in `(here X)`.
     """
     found = build_table(_layout(table), paper_scale[table], {cell: [] for cell in paper_scale[table].cells})
     assert not [key for key in found.used if key[1] == column]
-    laptop = expand(table, "laptop", 1)
+    laptop = expand_table(table, "laptop", 1)
     assert build_table(_layout(table), laptop, {cell: [] for cell in laptop.cells}).used
 
 
@@ -319,7 +321,7 @@ def _difference(one: Pretrain, other: Pretrain) -> set[str]:
     return {key.lstrip(".") for key in a if a[key] != b[key]}
 
 
-def test_the_steps_of_simclr(paper_scale: dict[str, Expansion]) -> None:
+def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
     runs = [m.subject for m in paper_scale["simclr_steps"].members if isinstance(m.subject, Pretrain)]
     steps = [_difference(one, other) for one, other in pairwise(runs)]
@@ -329,7 +331,7 @@ def test_the_steps_of_simclr(paper_scale: dict[str, Expansion]) -> None:
     assert keys[-1] == _keys(paper_scale["5b"])["simclr"] == _keys(paper_scale["19"])["simclr"]
 
 
-def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, Expansion]) -> None:
+def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
     baseline = next(m.subject for m in paper_scale["5b"].members if m.cell == "byol")
     assert isinstance(baseline, Pretrain)
@@ -356,7 +358,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
     """Check that the values that a table compares, such as learning rates, have the paper's order at every profile."""
     for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
         rows = _labels(table, column)
-        runs = {m.cell: m.subject for m in expand(table, profile, 1).members if isinstance(m.subject, Pretrain)}
+        runs = {m.cell: m.subject for m in expand_table(table, profile, 1).members if isinstance(m.subject, Pretrain)}
         cells = sorted((cell for cell in runs if "simclr" not in cell), key=lambda cell: float(str(rows[cell])))
         values = [float(str(SAID[table, column](runs[cell]))) for cell in cells]
         assert values == sorted(values), table
@@ -364,7 +366,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
         assert len(set(values)) == len(values) - sum(len(cells) - 1 for cells in equal if cells[0] in runs) // 2
 
 
-def test_the_tables_of_raft_share_runs(paper_scale: dict[str, Expansion]) -> None:
+def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that Tables 1 and 3 of the RAFT paper share the runs of four rows, and the untrained encoder."""
     one, three = _keys(paper_scale["raft1"]), _keys(paper_scale["raft3"])
     for cell, other in (
@@ -383,7 +385,7 @@ def test_the_tables_of_raft_share_runs(paper_scale: dict[str, Expansion]) -> Non
 @pytest.mark.parametrize("profile", profile_names())
 def test_raft_s_runs_are_the_same_at_full_scale(profile: str) -> None:
     """Check that the RAFT paper's runs are the same at all profiles that train on CIFAR-10 at full scale."""
-    expansion = expand("raft1", profile, 1)
-    assert UNTRAINED not in expansion.cells, "the table declares the untrained encoder itself"
-    same = _keys(expansion) == _keys(expand("raft1", "imagenet", 1))
+    expansion = expand_table("raft1", profile, 1)
+    assert UNTRAINED_CELL not in expansion.cells, "the table declares the untrained encoder itself"
+    same = _keys(expansion) == _keys(expand_table("raft1", "imagenet", 1))
     assert same == (profile in ("imagenet", "imagenet-node", "cifar10"))

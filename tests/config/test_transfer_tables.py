@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.config.expand import declared_cells, expand
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment_files import profile_names
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
@@ -16,7 +16,7 @@ from harness.specs.untrained import RandomEncoder
 
 
 def _layout(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cells(table))
+    return read_table_layout(table, declared_cell_ids(table))
 
 
 @pytest.mark.parametrize("profile", profile_names())
@@ -27,7 +27,7 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     transfers = [
         (member.cell, member.evaluation.data.dataset)
-        for member in expand(table, profile).members
+        for member in expand_table(table, profile).members
         if isinstance(member.evaluation, Logistic | Choice) and member.evaluation.evaluation == "transfer"
     ]
     assert len(transfers) == {"3": 60, "13": 33}[table]
@@ -39,7 +39,7 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
 def test_the_rows_name_the_protocol_and_the_method() -> None:
     """Check that the rows of Table 3 name the protocol and the method of their runs."""
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
-    for member in expand("3", "imagenet").members:
+    for member in expand_table("3", "imagenet").members:
         logistic, subject = isinstance(member.evaluation, Logistic), member.subject
         assert rows[member.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
         if isinstance(subject, RandomEncoder):
@@ -52,7 +52,9 @@ def test_the_rows_name_the_protocol_and_the_method() -> None:
 
 def test_the_two_tables_share_runs() -> None:
     """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
-    three, thirteen = ({m.cell: m.evaluation_key for m in expand(table, "imagenet").members} for table in ("3", "13"))
+    three, thirteen = (
+        {m.cell: m.evaluation_key for m in expand_table(table, "imagenet").members} for table in ("3", "13")
+    )
     pairs = {cell: cell.replace("linear_byol", "byol_imagenet") for cell in three if cell.startswith("linear_byol")}
     assert {cell for cell, other in pairs.items() if thirteen.get(other) != three[cell]} == {"linear_byol_voc2007"}
     assert len(pairs) == 12

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
 
@@ -50,5 +50,5 @@ def test_a_mistake_is_reported_in_the_file_that_contains_it(
     """Check that an error names the file and line of the mistake, however many files extend this file."""
     edit(f"views/{file}.yaml", old, new)
     with pytest.raises(ConfigError) as caught:
-        expand("5b", "imagenet")
+        expand_table("5b", "imagenet")
     assert str(caught.value).startswith(f"experiments/views/{message}")

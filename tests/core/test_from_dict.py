@@ -11,7 +11,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.from_dict import StructureError, format_yaml_number, from_dict, unknown_name_message
 from harness.specs.base import Spec
 from harness.specs.kinds import spec_from
@@ -134,8 +134,8 @@ def _redrawn(draw: st.DrawFn, value: Any) -> Any:
 
 
 BASES: list[Spec] = [
-    *expand("5b", "laptop", 1).subjects().values(),
-    expand("5b", "imagenet", 1, "byol").members[0].evaluation,
+    *expand_table("5b", "laptop", 1).subjects().values(),
+    expand_table("5b", "imagenet", 1, "byol").members[0].evaluation,
 ]
 
 

@@ -18,7 +18,7 @@ from PIL import Image
 from torchvision.datasets import ImageFolder
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError, DataError
 from harness.data.loading.loader import Loader
 from harness.data.preparation.prepare import prepare_own_dataset
@@ -323,12 +323,12 @@ def test_tables_can_name_own_datasets(
     """
     (own_checkout / "experiments/tables/tablemine.yaml").write_text(TABLE)
     with pytest.raises(ConfigError, match="unknown dataset 'mine'"):
-        expand("mine", "laptop")
+        expand_table("mine", "laptop")
     assert main(["prepare", "mine", "--imagefolder", str(folder)]) == 0
     assert main(["prepare", "mine", "--check"]) == main(["prepare"]) == 0
     assert "mine: your own images, 60 images, 3 classes; prepared" in capsys.readouterr().out
     del DATASETS["mine"]  # like a new process
-    members = [one for one in expand("mine", "laptop").members if one.cell != "untrained"]
+    members = [one for one in expand_table("mine", "laptop").members if one.cell != "untrained"]
     facts = DATASETS["mine"]
     for spec in (spec for member in members for spec in member.specs.values()):
         assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.core.check_result import CheckResult
 from harness.doctor import cluster
 from harness.doctor.cluster import check_local_ray, check_ray_cluster, check_runs_fit
@@ -31,7 +31,7 @@ def here(tmp_path: Path) -> Site:
 
 
 @pytest.fixture
-def plan(planned: Callable[..., Plan], two_cells: Expansion) -> Plan:
+def plan(planned: Callable[..., Plan], two_cells: ExpandedTable) -> Plan:
     """Return a plan of five runs."""
     return planned(two_cells)
 

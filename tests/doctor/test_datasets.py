@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.check_result import CheckResult, ok_result
 from harness.data.preparation.prepare import prepare_dataset
 from harness.doctor.datasets import check_datasets
@@ -30,7 +30,7 @@ def here(tmp_path: Path) -> Site:
 def plan_of(table: str, profile: str, here: Site) -> Plan:
     """Return the plan of a table with one seed."""
     scale = MachineSpeeds(find_machine("cpu", "here"))
-    return make_plan([expand(table, profile, seeds=1)], RunsFolder(here.home / "runs"), scale)
+    return make_plan([expand_table(table, profile, seeds=1)], RunsFolder(here.home / "runs"), scale)
 
 
 def found(table: str, profile: str, here: Site) -> list[CheckResult]:

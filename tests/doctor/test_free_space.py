@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.doctor import free_space as subject
 from harness.doctor.free_space import check_free_space
 from harness.planning.plan import Plan
@@ -24,7 +24,7 @@ def here(tmp_path: Path) -> Site:
 
 
 @pytest.fixture
-def plan(planned: Callable[..., Plan], two_cells: Expansion) -> Plan:
+def plan(planned: Callable[..., Plan], two_cells: ExpandedTable) -> Plan:
     """Return a plan of five runs."""
     return planned(two_cells)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.doctor.throughput import (
     MeasuredThroughput,
@@ -72,12 +72,12 @@ def test_slow_storage_does_not_matter_if_the_data_is_copied() -> None:
 
 def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., Plan], tmp_path: Path) -> None:
     """Check that the most demanding run sets the required reading speed, and that only prepared JPEG datasets count."""
-    plan, site = planned(expand("5b", "laptop", seeds=1)), Site(home=tmp_path, data=tmp_path, tracking_uri="")
+    plan, site = planned(expand_table("5b", "laptop", seeds=1)), Site(home=tmp_path, data=tmp_path, tracking_uri="")
     assert required_throughput(plan, site) is None
     prepare_dataset("digits", tmp_path, lambda _: None)
     assert required_throughput(plan, site) is None, "raw images are kept in memory and need no decoding"
     prepare_dataset("places365-stand-in", tmp_path, lambda _: None)
-    wanted = required_throughput(planned(expand("13", "laptop", seeds=1)), site)
+    wanted = required_throughput(planned(expand_table("13", "laptop", seeds=1)), site)
     assert wanted is not None
     assert (Path(wanted.file), wanted.image_size) == (tmp_path / "places365-stand-in" / "train.beton", 16)
     assert wanted.images_s > 0

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.linear import Linear
@@ -16,7 +16,7 @@ from harness.specs.linear import Linear
 @pytest.fixture
 def spec() -> Linear:
     """Return Table 5b's linear evaluation at the small scale `laptop`, shortened to one epoch (8 updates)."""
-    return replace(expand("5b", "laptop", seeds=1, cell="byol").members[0].evaluation, epochs=1)
+    return replace(expand_table("5b", "laptop", seeds=1, cell="byol").members[0].evaluation, epochs=1)
 
 
 @pytest.fixture(scope="session")

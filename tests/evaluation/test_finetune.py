@@ -17,7 +17,7 @@ import torch.nn.functional as F
 from safetensors.torch import load_file
 from sklearn.metrics import accuracy_score, balanced_accuracy_score, precision_recall_curve
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
@@ -44,7 +44,7 @@ CPU = torch.device("cpu")
 @pytest.fixture
 def spec() -> Finetune:
     """Return a fine-tuning of Table 2a with 10 % of the labels, at the small scale `laptop`: 110 images, 6 updates."""
-    candidate = expand("2a", "laptop", seeds=1, cell="byol_10pct").members[0].candidates[0]
+    candidate = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").members[0].candidates[0]
     return replace(candidate, epochs=2, precision=str(torch.get_default_dtype()).removeprefix("torch."))
 
 

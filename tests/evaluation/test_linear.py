@@ -18,7 +18,7 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import top_k_accuracy_score
 from torch import Tensor, nn
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import draw_view_params
@@ -198,7 +198,7 @@ def test_heads_start_with_equal_weights(spec: Linear, digits: Dataset) -> None:
 def test_the_training_views(digits: Dataset, changed: bool) -> None:
     """Check the training views, both with crops and flips only and with all augmentations of pretraining."""
     table, cell = ("7", "r50x1_aug") if changed else ("5b", "byol")
-    member = expand(table, "laptop", 1, cell).members[0]
+    member = expand_table(table, "laptop", 1, cell).members[0]
     assert isinstance(member.evaluation, Linear)
     assert isinstance(member.subject, Pretrain)
     task = begun(member.evaluation, digits)

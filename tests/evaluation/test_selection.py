@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.evaluation.seal import Seal, SealError
 from harness.evaluation.selection import Candidate, choose, held_out, names, select
 from harness.specs.choice import Choice
@@ -23,7 +23,7 @@ from harness.training.distributed import Ranks
 
 
 def _specs() -> tuple[Choice, Finetune]:
-    member = expand("2a", "laptop", seeds=1, cell="byol_1pct").members[0]
+    member = expand_table("2a", "laptop", seeds=1, cell="byol_1pct").members[0]
     assert isinstance(member.evaluation, Choice)
     return member.evaluation, member.candidates[0]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.execution.context import RunContext
 from harness.execution.evaluate import RUNNERS
 from harness.execution.run import execute
@@ -72,7 +72,7 @@ def test_a_toy_evaluation_from_its_cell_to_its_number(
     for name, value in (("ROOT", root), ("HOME", home), ("DATA", data)):
         monkeypatch.setenv(f"HARNESS_{name}", str(value))
 
-    (member,) = expand("toy", "laptop").members
+    (member,) = expand_table("toy", "laptop").members
     assert main(["plan", "toy", "--json"]) == 0
     (planned,) = json.loads(capsys.readouterr().out)["runs"]
     assert (planned["kind"], planned["key"]) == ("nearest_mean", member.evaluation_key)

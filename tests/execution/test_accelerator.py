@@ -12,7 +12,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
@@ -70,7 +70,7 @@ def small(spec: Spec) -> Spec:
 
 def runs_of(kind: str) -> list[Spec]:
     """Return the runs with which one kind of run is tested, in the order of their execution."""
-    (member,) = expand(CELLS[kind][0], "laptop", 1, CELLS[kind][1]).members
+    (member,) = expand_table(CELLS[kind][0], "laptop", 1, CELLS[kind][1]).members
     if not isinstance(member.evaluation, Choice):
         return [small(member.subject if kind in PRETRAININGS else member.evaluation)]
     tried = [small(one) for one in member.candidates[:2]]

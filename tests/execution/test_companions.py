@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.specs.linear import Linear
 
 
 def test_table_7_forms_pairs() -> None:
     """Check that Table 7's four evaluations of an encoder form two pairs; within a pair, only the losses differ."""
-    specs = expand("7", "imagenet", seeds=1).runs()
+    specs = expand_table("7", "imagenet", seeds=1).runs()
     evaluations = {key: spec for key, spec in specs.items() if isinstance(spec, Linear)}
     groups = defaultdict[object, list[str]](list)
     for key, spec in specs.items():

@@ -15,7 +15,7 @@ import torch
 from safetensors.torch import load_file
 from sklearn.metrics import accuracy_score
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
@@ -93,7 +93,7 @@ def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext,
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a supervised pretraining scores the test images with its own classifier and saves its encoder."""
-    subject = expand("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
     assert isinstance(subject, Pretrain)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
     record = execute(write_spec(runs, subject), place)
@@ -126,7 +126,7 @@ def _top1(spec: Pretrain, state: dict[str, torch.Tensor], data: Path) -> float:
 
 def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> None:
     """Check that the better of two fine-tunings is chosen on the held-out split and tested without retraining."""
-    member = expand("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
+    member = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
     encoder = replace(member.subject, seed=3)
     write_spec(runs, encoder)
     first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in member.candidates)
@@ -157,7 +157,7 @@ def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> No
 
 def _as_pretrained(spec: Finetune) -> Pretrain:
     """Return a supervised pretraining that has the same network as a fine-tuning, for use as argument of `_top1`."""
-    subject = expand("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
     assert isinstance(subject, Pretrain)
     assert subject.data.image_size == spec.data.image_size
     return subject
@@ -165,7 +165,7 @@ def _as_pretrained(spec: Finetune) -> Pretrain:
 
 def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
     """Check that a diverged fine-tuning is never selected as the best, and that nothing is tested if all diverged."""
-    member = expand("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
+    member = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
     write_spec(runs, member.subject)
     good = replace(member.candidates[0], epochs=1)
     bad = replace(good, learning_rate=1e30)

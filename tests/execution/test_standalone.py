@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError, UserError
 from harness.execution.context import online_classifier, online_knn
 from harness.execution.standalone import train
@@ -98,7 +98,7 @@ def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest
     """Check that the best fine-tuning can be selected and tested only after all fine-tunings have finished."""
     from harness.tracking.spec_file import write_spec  # noqa: PLC0415
 
-    member = expand("fractions", "laptop", seeds=1, cell="supervised_2").members[0]
+    member = expand_table("fractions", "laptop", seeds=1, cell="supervised_2").members[0]
     candidate = replace(member.candidates[0], epochs=3)
     choice = replace(member.evaluation, candidates=(run_key(candidate),))
     with pytest.raises(ConfigError, match=f"evaluates {member.subject_key}, which has no encoder"):

@@ -16,8 +16,8 @@ import torchvision
 from safetensors.torch import save_file
 from torchvision.transforms.v2 import functional as F
 
-from harness.config.expand import expand
-from harness.config.experiment_files import named_file
+from harness.config.expand import expand_table
+from harness.config.experiment_files import read_experiment_file
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
@@ -115,7 +115,7 @@ def test_an_import_without_a_checkout(here: Site, tmp_path: Path, monkeypatch: p
     """Check that outside a checkout, an encoder is described in the working folder, where tables then find it."""
     monkeypatch.delenv("HARNESS_ROOT")
     import_encoder(GOLDEN / "byol_small_checkpoint.pkl", "theirs", here.runs, "unknown", silent)
-    assert named_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
+    assert read_experiment_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
 
 
 def test_the_key_depends_on_the_tensors_only(imported: Callable[..., tuple[str, list[str]]], tmp_path: Path) -> None:
@@ -166,7 +166,7 @@ def test_a_table_cell_names_an_import(
     (tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml").write_text(TABLE)
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
     key, _ = imported(tmp_path / "ours.pth")
-    expansion = expand("theirs", "laptop", cell="theirs")
+    expansion = expand_table("theirs", "laptop", cell="theirs")
     assert [(m.subject_key, m.seed, m.evaluation.seed) for m in expansion.members] == [(key, 0, 0), (key, 1, 1)]
     assert list(expansion.runs()) == [m.evaluation_key for m in expansion.members], (
         "the imported encoder must not be trained"
@@ -197,10 +197,10 @@ def test_an_imported_cell_cannot_change_settings(here: Site, tmp_path: Path) -> 
     path = tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml"
     path.write_text(TABLE.replace("imported: theirs}", "imported: theirs, set: {model.width: 2}}"))
     with pytest.raises(ConfigError, match=r"tabletheirs\.yaml:9: an imported encoder has no settings"):
-        expand("theirs", "laptop")
+        expand_table("theirs", "laptop")
     path.write_text(TABLE)
     with pytest.raises(ConfigError, match=r"unknown imported encoder 'theirs'"):
-        expand("theirs", "laptop")
+        expand_table("theirs", "laptop")
 
 
 def test_files_that_cannot_be_imported(

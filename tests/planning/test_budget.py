@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.table_file import table_ids
 from harness.core.from_dict import from_dict
 from harness.planning.budget import runs_by_table, select_within_budget
@@ -35,15 +35,15 @@ SCALE = MachineSpeeds(MACHINE)
 
 
 @cache
-def tables() -> dict[str, Expansion]:
+def tables() -> dict[str, ExpandedTable]:
     """Return all tables with the specs of their runs, at the paper's scale."""
-    return {table: expand(table, "imagenet") for table in table_ids()}
+    return {table: expand_table(table, "imagenet") for table in table_ids()}
 
 
 class Graph:
     """All runs of some tables, counted in the simplest way: a dictionary of specs by key, and sets of keys."""
 
-    def __init__(self, expansions: Collection[Expansion], states: dict[str, str] | None = None) -> None:
+    def __init__(self, expansions: Collection[ExpandedTable], states: dict[str, str] | None = None) -> None:
         self.specs: dict[str, Spec] = {}
         self.subjects: dict[str, Subject] = {}
         self.tables: defaultdict[str, set[str]] = defaultdict(set)

@@ -9,7 +9,7 @@ import torch
 from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
 from harness.evaluation.depth import filters
@@ -80,7 +80,7 @@ def test_costs_file_has_every_encoder() -> None:
 
 def pretraining(cell: str) -> Pretrain:
     """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
-    subject = expand("5b", "laptop", seeds=1, cell=cell).members[0].subject
+    subject = expand_table("5b", "laptop", seeds=1, cell=cell).members[0].subject
     assert isinstance(subject, Pretrain)
     return subject
 
@@ -101,7 +101,7 @@ def test_cost_of_a_pretraining(cell: str) -> None:
 
 def test_cost_of_a_supervised_pretraining() -> None:
     """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
-    spec = expand("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
     assert isinstance(spec, Pretrain)
     state = build_supervised(spec, 10, torch.device("cpu"), Ranks.join(32, 32))
     with FlopCounterMode(display=False) as counter:
@@ -117,7 +117,7 @@ def test_cost_of_a_supervised_pretraining() -> None:
 
 def test_cost_of_a_linear_evaluation() -> None:
     """Check that a linear evaluation costs one forward pass per training image and epoch, and one per scored image."""
-    member = expand("5b", "laptop", seeds=1, cell="byol").members[0]
+    member = expand_table("5b", "laptop", seeds=1, cell="byol").members[0]
     spec = member.evaluation
     forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
     heads = 2 * 5 * 64 * 10
@@ -129,7 +129,7 @@ def test_cost_of_a_linear_evaluation() -> None:
 
 def test_cost_of_a_fine_tuning() -> None:
     """Check the costs of a fine-tuning, and of the single test of the best network, against torch's FLOP counter."""
-    member = expand("2a", "laptop", seeds=1, cell="byol_10pct").members[0]
+    member = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").members[0]
     network = Classifier(ResNet("resnet_tiny", 1, "batch"), 10)
     with FlopCounterMode(display=False) as forward:
         network(torch.zeros(1, 3, 16, 16))
@@ -152,7 +152,7 @@ def test_cost_of_a_fine_tuning() -> None:
 
 def test_cost_of_a_logistic_evaluation() -> None:
     """Check that a logistic regression costs one forward pass per image and the matrix products of its fits."""
-    member = expand("3", "laptop", cell="linear_byol_pets").members[0]
+    member = expand_table("3", "laptop", cell="linear_byol_pets").members[0]
     found = estimate_cost(member.evaluation, {member.subject_key: member.subject}, SCALE)
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
     fits = PASSES * (45 * 120 + 150) * (2 * 64 * 5) * 2
@@ -163,7 +163,7 @@ def test_cost_of_a_logistic_evaluation() -> None:
 
 def test_cost_of_a_choice_that_trains_again() -> None:
     """Check that retraining and testing the best candidate costs one training and one pass over the test images."""
-    member = expand("3", "laptop", cell="finetune_random_voc2007").members[0]
+    member = expand_table("3", "laptop", cell="finetune_random_voc2007").members[0]
     others = member.specs
     (one, *_), chosen = member.candidates, estimate_cost(member.evaluation, others, SCALE)
     candidate = estimate_cost(one, others, SCALE)
@@ -217,7 +217,7 @@ def test_disk_space_of_a_pretraining() -> None:
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an encoder or image size that costs.yaml lacks gets the same cost as if it were listed."""
     spec = pretraining("byol")
-    evaluation: Linear = expand("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
+    evaluation: Linear = expand_table("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
     others = {evaluation.subject: spec}
     listed = [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)]
     known = read_network_costs().encoders["resnet_tiny_x1"]
@@ -282,14 +282,14 @@ def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
     """Check that costs are known for the image sizes at which profiles train segmentation, detection and depth."""
-    for member in expand(table, profile, 1).members:
+    for member in expand_table(table, profile, 1).members:
         for key, spec in member.specs.items():
             assert estimate_cost(spec, member.specs, SCALE).flops > 0, key
 
 
 def test_cost_of_a_segmentation() -> None:
     """Check that a segmentation costs three forward passes per training image, and one per scored image."""
-    member = expand("4a", "laptop", 1, "byol_segmentation").members[0]
+    member = expand_table("4a", "laptop", 1, "byol_segmentation").members[0]
     one = member.candidates[0]
     assert isinstance(one, Segmentation)
     figure = read_network_costs().scenes["segmentation"]["resnet_tiny_x1"]
@@ -305,7 +305,7 @@ def test_cost_of_a_segmentation() -> None:
 
 def test_cost_of_a_depth_estimation() -> None:
     """Check that depth estimation costs three forward passes per training image, and one per test image."""
-    member = expand("4b", "laptop", 1, "byol").members[0]
+    member = expand_table("4b", "laptop", 1, "byol").members[0]
     spec = member.evaluation
     assert isinstance(spec, Depth)
     height, width = spec.crop
@@ -316,7 +316,7 @@ def test_cost_of_a_depth_estimation() -> None:
 
 def test_cost_of_a_detection() -> None:
     """Check the cost of a detection run against a plain sum over its images and regions."""
-    member = expand("4a", "laptop", 1, "byol_detection").members[0]
+    member = expand_table("4a", "laptop", 1, "byol_detection").members[0]
     spec = member.evaluation
     assert isinstance(spec, Detection)
     figure = read_network_costs().scenes["detection"]["resnet_tiny_x1"]
@@ -332,7 +332,7 @@ def test_cost_of_a_detection() -> None:
 
 def test_a_crop_size_without_costs_is_refused() -> None:
     """Check that a plan refuses a crop size of unknown cost instead of leaving the run out."""
-    member = expand("4b", "laptop", 1, "byol").members[0]
+    member = expand_table("4b", "laptop", 1, "byol").members[0]
     spec = replace(member.evaluation, crop=(60, 60))
     with pytest.raises(ConfigError, match=r"costs\.yaml: has no cost of depth by resnet_tiny_x1 at 60x60 px"):
         estimate_cost(spec, member.specs, SCALE)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.wall_time import GpuAllocation, simulate_schedule
@@ -30,7 +30,9 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
 def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None:
     """Check the peak for fine-tunings, whose networks are deleted after the choice, for segmentations and features."""
     todo = planned(
-        expand("2a", "imagenet"), expand("4a", "imagenet"), expand("3", "imagenet", cell="linear_byol_pets")
+        expand_table("2a", "imagenet"),
+        expand_table("4a", "imagenet"),
+        expand_table("3", "imagenet", cell="linear_byol_pets"),
     ).missing
     cluster = GpuAllocation(gpus)
     times = {run.key: hours for run, hours in zip(todo, simulate_schedule(todo, cluster), strict=True)}
@@ -41,7 +43,7 @@ def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None
 
 def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
     """Check that the networks of one cell's candidates are deleted before those of the next cell are trained."""
-    todo = planned(expand("2b", "imagenet")).missing
+    todo = planned(expand_table("2b", "imagenet")).missing
     assert len({run.key for run in todo if run.kind == "choice"}) > 1
     networks = [run.cost.kept_bytes for run in todo if run.spec.compared]
     assert peak_disk_bytes(todo) - kept_disk_bytes(todo) < sum(networks) / 2

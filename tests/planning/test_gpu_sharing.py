@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.planning.cost_model import MachineSpeeds, Speed
 from harness.planning.gpu_sharing import with_gpu_sharing
 from harness.planning.machines import find_machine
@@ -18,7 +18,9 @@ from harness.tracking.runs_folder import RunsFolder
 def test_sharing_a_gpu_saves_only_idle_time(runs: RunsFolder, asked: float | None, share: float) -> None:
     """Check that a tiny run pays for its part of a GPU, and that large runs and measured speeds keep their costs."""
     scale = MachineSpeeds(find_machine("h100", "here"))
-    tiny, large = (make_plan([expand("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet"))
+    tiny, large = (
+        make_plan([expand_table("5b", profile, 1, "byol")], runs, scale) for profile in ("laptop", "imagenet")
+    )
     cost, alone_hours = with_gpu_sharing(tiny, asked).runs[0].cost, (40 * 1297 / 128) * 0.005 / 3600
     assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
     assert with_gpu_sharing(large, asked).runs == large.runs

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.execution.run_observer import RunObserver
 from harness.planning import live_view, progress
 from harness.planning.live_view import LiveView, render_progress
@@ -24,7 +24,7 @@ from harness.training.loop import TrainingProgress
 from tests.planning.test_progress import Planning, seen
 
 
-def test_the_view_shows_running_runs(planned: Planning, two_cells: Expansion) -> None:
+def test_the_view_shows_running_runs(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that each running run has a line with progress, speed and ETA, and waiting runs have none."""
     runs = planned(two_cells).runs
     shown = [RunSnapshot(runs[0], "running", seen(300, 400, 2.0)), RunSnapshot(runs[1], "missing", None)]
@@ -37,7 +37,9 @@ def test_the_view_shows_running_runs(planned: Planning, two_cells: Expansion) ->
         assert part in text
 
 
-def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: Expansion, runs: RunsFolder) -> None:
+def test_the_eta_depends_on_the_costs_of_the_runs(
+    planned: Planning, two_cells: ExpandedTable, runs: RunsFolder
+) -> None:
     """Check that the ETA follows from the planned costs of the runs, not from their number."""
     plan = planned(two_cells)
     watching = LiveView(plan, runs, lambda _: None)
@@ -53,7 +55,7 @@ def test_the_eta_depends_on_the_costs_of_the_runs(planned: Planning, two_cells: 
 
 def test_without_a_terminal_each_end_is_printed_once(
     planned: Planning,
-    two_cells: Expansion,
+    two_cells: ExpandedTable,
     runs: RunsFolder,
     write: Callable[..., Any],
     monkeypatch: pytest.MonkeyPatch,
@@ -79,7 +81,7 @@ def test_without_a_terminal_each_end_is_printed_once(
 
 def test_the_view_continues_after_a_storage_error(
     planned: Planning,
-    two_cells: Expansion,
+    two_cells: ExpandedTable,
     runs: RunsFolder,
     write: Callable[..., Any],
     monkeypatch: pytest.MonkeyPatch,

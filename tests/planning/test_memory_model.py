@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensorMode
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_path
 from harness.models.norm import set_views_per_batch
@@ -26,7 +26,7 @@ from harness.training.distributed import Ranks
 from harness.training.state import build_state
 from harness.training.step import Plan, update
 
-BYOL = expand("5b", "imagenet", seeds=1, cell="byol").members[0].subject
+BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").members[0].subject
 LARGE = pytest.mark.calibrate
 
 
@@ -111,7 +111,7 @@ def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
     """Check the predicted memory of an evaluation (weights and largest activations) against torch's count."""
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
 
-    (member,) = expand("5b", "imagenet", seeds=1, cell="byol").members
+    (member,) = expand_table("5b", "imagenet", seeds=1, cell="byol").members
     assert isinstance(member.evaluation, Linear)
     images, tracker, network = 32, new_tracker(), ResNet(encoder, width, "batch").eval()
     shapes_alone = FakeTensorMode()
@@ -135,7 +135,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     the images, features and classes, so that each side of every matrix is 20 times shorter.
     """
     facts, encoder = DATASETS[dataset], read_network_costs().encoders["resnet50_x1"]
-    member = next(one for one in expand("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
+    member = next(one for one in expand_table("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
     needed = peak_gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
     monkeypatch.setattr(pca, "ROWS", pca.ROWS // 20)

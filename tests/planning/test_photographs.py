@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.planning.cost_model import MachineSpeeds, read_network_costs
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
@@ -13,7 +13,7 @@ from harness.tracking.runs_folder import RunsFolder
 
 def plan_of(runs: RunsFolder, profile: str) -> Plan:
     """Return a plan of Table 5b on H100s in which no run has finished."""
-    return make_plan([expand("5b", profile, seeds=1)], runs, MachineSpeeds(find_machine("h100", "test")))
+    return make_plan([expand_table("5b", profile, seeds=1)], runs, MachineSpeeds(find_machine("h100", "test")))
 
 
 def test_imagenet_on_h100s(runs: RunsFolder) -> None:

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.planning.plan import Plan
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
@@ -26,7 +26,7 @@ def statuses(plan: Plan, cell: str) -> tuple[str, ...]:
     return tuple(run.status for run in plan.runs if f"table5b:{cell}" in run.cells)
 
 
-def test_no_run_has_started(planned: Planning, two_cells: Expansion) -> None:
+def test_no_run_has_started(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check a plan before any run has started: pretrainings come first, and untrained encoders need no run."""
     plan = planned(two_cells)
     assert plan.missing == plan.runs
@@ -45,7 +45,7 @@ def test_no_run_has_started(planned: Planning, two_cells: Expansion) -> None:
     ],
 )
 def test_the_record_decides_whether_a_run_is_repeated(
-    planned: Planning, write: Writing, two_cells: Expansion, state: str, status: str, finished: bool
+    planned: Planning, write: Writing, two_cells: ExpandedTable, state: str, status: str, finished: bool
 ) -> None:
     """Check that runs that are done or diverged are not repeated, while interrupted, failed and retired ones are."""
     write(two_cells.members[0].evaluation, state)
@@ -54,7 +54,9 @@ def test_the_record_decides_whether_a_run_is_repeated(
     assert (run in planned(two_cells).missing) is not finished
 
 
-def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: Writing, two_cells: Expansion) -> None:
+def test_evaluations_of_a_diverged_run_have_diverged(
+    planned: Planning, write: Writing, two_cells: ExpandedTable
+) -> None:
     """Check that evaluations of a diverged run count as diverged, because there is no encoder to evaluate."""
     write(two_cells.members[0].subject, "diverged")
     plan = planned(two_cells)
@@ -63,7 +65,7 @@ def test_evaluations_of_a_diverged_run_have_diverged(planned: Planning, write: W
 
 
 def test_reading_the_status_writes_nothing(
-    planned: Planning, two_cells: Expansion, runs: RunsFolder, hold: Callable[[str], Attempt]
+    planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that reading the status of runs changes no file or folder, so that it works in a read-only HARNESS_HOME."""
     lease = hold(two_cells.members[0].subject_key).folder / "lease.json"
@@ -79,7 +81,7 @@ def test_reading_the_status_writes_nothing(
 
 def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writing) -> None:
     """Check that the run that selects the best fine-tuning counts as diverged only if the pretraining diverged."""
-    cell = expand("8", "laptop", seeds=1, cell="byol")
+    cell = expand_table("8", "laptop", seeds=1, cell="byol")
     assert [run.kind for run in planned(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
     member = cell.members[0]
     write(member.subject, "done")
@@ -89,7 +91,7 @@ def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writi
     assert [run.status for run in planned(cell).runs] == ["diverged"] * 4
 
 
-def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: Expansion) -> None:
+def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that a second table with the same cells adds no run, and that the runs of both are counted as shared."""
     members = tuple(replace(member, table="21") for member in two_cells.members)
     other = replace(two_cells, table="21", members=members)
@@ -99,7 +101,7 @@ def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: Expan
     assert both.runs[0].cells == ("table5b:byol", "table21:byol")
 
 
-def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells: Expansion) -> None:
+def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that a run's MLflow tags name each table and all of its cells that use the run, and its first cell."""
     again = replace(two_cells.members[0], cell="baseline")
     plan = planned(replace(two_cells, members=(*two_cells.members, again)))
@@ -110,7 +112,7 @@ def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells:
     }
 
 
-def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: Expansion) -> None:
+def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that each planned run has the requested seed and a positive cost."""
     shifted: Any = tuple(replace(member, seed=member.seed + 7) for member in two_cells.members)
     plan = planned(replace(two_cells, members=shifted))
@@ -120,7 +122,7 @@ def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: Expansion
 
 def test_a_plan_without_some_datasets(planned: Planning, write: Writing) -> None:
     """Check that excluding a dataset from a plan removes only its unfinished runs; the count of shared runs stays."""
-    table = expand("3", "laptop", 1)
+    table = expand_table("3", "laptop", 1)
     cell = next(member for member in table.members if member.cell == "linear_byol_dtd")
     write(cell.evaluation, "done")
     whole = planned(table)

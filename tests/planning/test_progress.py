@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.core.units import format_duration
 from harness.execution.progress_file import RunProgress
 from harness.execution.run_observer import RunObserver
@@ -26,7 +26,7 @@ def seen(done: int, total: int, rate: float) -> RunProgress:
     return RunProgress(done=done, total=total, updates_per_s=rate, spent_s=65.0, time_unix_s=0.0)
 
 
-def test_progress_and_eta_of_a_run(planned: Planning, two_cells: Expansion) -> None:
+def test_progress_and_eta_of_a_run(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check the progress and ETA of a run: 300 of 400 updates at 2 per second leave 50 seconds."""
     run = planned(two_cells).runs[0]
     line = RunSnapshot(run, "interrupted", seen(300, 400, 2.0))
@@ -43,7 +43,7 @@ def test_durations() -> None:
     assert [format_duration(s) for s in (None, 0, 59.6, 61, 3661)] == ["unknown", "0:00", "1:00", "1:01", "1:01:01"]
 
 
-def test_the_progress_counts_diverged_and_failed_runs(planned: Planning, two_cells: Expansion) -> None:
+def test_the_progress_counts_diverged_and_failed_runs(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that diverged runs count as finished, and that failures are mentioned only if there are any."""
     runs = planned(two_cells).runs
     states = ("done", "diverged", "interrupted", "missing", "missing")
@@ -53,7 +53,7 @@ def test_the_progress_counts_diverged_and_failed_runs(planned: Planning, two_cel
     assert describe_progress(mixed, 61, 120) == "2 of 5 runs finished, 1 failed; elapsed 1:01, ETA 2:00"
 
 
-def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansion) -> None:
+def test_the_title_counts_the_other_cells(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that if several table cells share a run, its title names one cell and counts the others."""
     from dataclasses import replace  # noqa: PLC0415
 
@@ -63,7 +63,7 @@ def test_the_title_counts_the_other_cells(planned: Planning, two_cells: Expansio
 
 
 def test_the_view_reads_the_state_of_runs_from_disk(
-    planned: Planning, two_cells: Expansion, runs: RunsFolder, write: Callable[..., Any]
+    planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, write: Callable[..., Any]
 ) -> None:
     """Check that the view reads the state of runs from disk, whichever process executes them."""
     plan = planned(two_cells)
@@ -78,7 +78,7 @@ def test_the_view_reads_the_state_of_runs_from_disk(
 
 def test_each_look_reads_few_runs(planned: Planning, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each refresh reads only a few runs: first those of this sweep, and over time all others."""
-    plan, read = planned(expand("5b", "laptop", seeds=20)), list[str]()
+    plan, read = planned(expand_table("5b", "laptop", seeds=20)), list[str]()
     begun = {run.key for run in plan.runs[-2 * progress_module.RUNS_PER_POLL :]}
     board = ProgressPoller(plan, runs, begun)
 
@@ -104,7 +104,7 @@ def test_the_board_keeps_up_with_short_runs(
     planned: Planning, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the board does not fall behind if six runs begin between two refreshes, and each lasts for five."""
-    plan, begun = planned(expand("5b", "laptop", seeds=20)), dict[str, int]()
+    plan, begun = planned(expand_table("5b", "laptop", seeds=20)), dict[str, int]()
     board, now = ProgressPoller(plan, runs, begun), 0
 
     def read_status(_runs: RunsFolder, key: str, _spec: object) -> RunStatus:
@@ -118,7 +118,7 @@ def test_the_board_keeps_up_with_short_runs(
 
 
 def test_a_run_that_makes_no_more_updates_is_named(
-    planned: Planning, runs: RunsFolder, two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+    planned: Planning, runs: RunsFolder, two_cells: ExpandedTable, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a frozen run is reported once, but not a run that is only slow, compiling or being scored."""
     run, clock = planned(two_cells).runs[0], [1000.0]

@@ -17,7 +17,7 @@ from hypothesis import settings as examples
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.site_settings import VARIABLES, settings
+from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.planning.site import check_tables_writable, read_site
@@ -39,7 +39,7 @@ VALUES: dict[str, st.SearchStrategy[Any]] = {
 @contextmanager
 def variables(**told: str) -> Iterator[None]:
     """Set the given environment variables, and remove all other variables that the harness reads."""
-    kept = {name: value for name, value in os.environ.items() if name not in (*VARIABLES.values(), "HARNESS_SITE")}
+    kept = {name: value for name, value in os.environ.items() if name not in (*SITE_VARIABLES.values(), "HARNESS_SITE")}
     with mock.patch.dict(os.environ, kept | told, clear=True):
         yield
 
@@ -66,7 +66,7 @@ def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(
     by_variable, by_file = told
     file.write_text(yaml.safe_dump(by_file or {"home": str(HOME)}))
     chosen = (by_file or {"home": str(HOME)}) | by_variable
-    with variables(HARNESS_SITE=str(file), **{VARIABLES[key]: str(value) for key, value in by_variable.items()}):
+    with variables(HARNESS_SITE=str(file), **{SITE_VARIABLES[key]: str(value) for key, value in by_variable.items()}):
         here = read_site()
     home = Path(chosen["home"]) if "home" in chosen else project_root() / ".harness"
     defaults = {
@@ -80,7 +80,7 @@ def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(
         "threads": None,
         "gpu_share": None,
     }
-    found = {key: getattr(here, key) for key in VARIABLES}
+    found = {key: getattr(here, key) for key in SITE_VARIABLES}
     folders = {key: Path(chosen[key]) for key in ("home", "data", "experiments") if key in chosen}
     assert found == defaults | chosen | folders
 
@@ -88,14 +88,14 @@ def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(
 def test_empty_variables_count_as_unset() -> None:
     """Check that empty variables count as unset, because make passes unset variables on as empty ones."""
     with variables(HARNESS_SITE="", HARNESS_DATA=""):
-        assert settings() == {}
+        assert read_site_settings() == {}
 
 
 def test_variables_in_a_site_file(file: Path) -> None:
     """Check that ${NAME} in a site file is replaced by the environment variable NAME."""
     file.write_text("home: /scratch/${WHO}/${WHO}\nray_address: auto\n")
     with variables(HARNESS_SITE=str(file), WHO="ann"):
-        told = settings()
+        told = read_site_settings()
     assert told["home"].text == "/scratch/ann/ann"
     assert told["ray_address"].text == "auto"
 
@@ -158,13 +158,13 @@ def test_a_site_that_does_not_exist(tmp_path: Path) -> None:
 def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
     """Check that the example site files are valid, including the lines that are commented out."""
     lines = [line.removeprefix("# ") for line in path.read_text().splitlines()]
-    keys = [line for line in lines if line.partition(":")[0] in VARIABLES]
+    keys = [line for line in lines if line.partition(":")[0] in SITE_VARIABLES]
     file.write_text("\n".join(keys))
     with variables(HARNESS_SITE=path.stem, USER="ann", HOME="/home/ann"):
         assert read_site().threads > 1
     with variables(HARNESS_SITE=str(file), USER="ann", HOME="/home/ann"):
         read_site()
-        assert len(settings()) == len(keys)
+        assert len(read_site_settings()) == len(keys)
 
 
 def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -179,7 +179,7 @@ def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str])
         assert main(["site", "dta"]) == 2
         assert "did you mean 'data'?" in capsys.readouterr().err
     lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in said.splitlines()}
-    assert lines.keys() == VARIABLES.keys()
+    assert lines.keys() == SITE_VARIABLES.keys()
     assert lines["home"].startswith("/a  (")
     assert lines["home"].endswith("here.yaml:1)")
     assert lines["threads"] == "4  (HARNESS_THREADS)"

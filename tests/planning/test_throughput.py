@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.core.from_dict import from_dict
 from harness.execution.context import RunContext
 from harness.execution.run import execute
@@ -38,7 +38,7 @@ def a100() -> Machine:
 
 
 def test_speed_is_all_operations_divided_by_all_device_time(
-    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that the speed of similar runs is their total number of operations divided by their total device time."""
     first, second, _ = two_cells.members
@@ -58,7 +58,7 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 
 
 def test_the_time_for_compiling_is_not_extrapolated(
-    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
     subject = two_cells.members[0].subject
@@ -70,7 +70,7 @@ def test_the_time_for_compiling_is_not_extrapolated(
 
 
 def test_other_seeds_are_planned_at_the_measured_time(
-    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
     subject = two_cells.members[0].subject
@@ -83,14 +83,14 @@ def test_other_seeds_are_planned_at_the_measured_time(
 
 @pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
 def test_only_completed_runs_count(
-    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine, state: str
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine, state: str
 ) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
     write(two_cells.members[0].subject, state, cost={"worker_s": 8.0}, **ON_A100)
     assert measured_speeds(runs, a100) == {}
 
 
-def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine) -> None:
+def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
     """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
     first, second, third = two_cells.members
     subject = first.subject
@@ -107,7 +107,7 @@ def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: 
     assert set(measured_speeds(runs, find_machine("h200", "here"))) == {Form("pretrain", "resnet_tiny_x1", 16)}
 
 
-def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: Expansion) -> None:
+def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: ExpandedTable) -> None:
     """Check that device time is counted in core-seconds on a CPU and in GPU-seconds on a GPU."""
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
     cpu = write(two_cells.members[0].subject, "done", environment={"device": "cpu", "threads": 3}, **spent)
@@ -117,7 +117,7 @@ def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: Expansion) -> N
     assert device_seconds(gpu, find_machine("cpu", "here")) == 0
 
 
-def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: Expansion, a100: Machine) -> None:
+def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
     """Check that if evaluations are trained together, the whole training time counts for each of them.
 
     An evaluation that is trained alone takes about as long.
@@ -159,7 +159,7 @@ def test_executed_runs_are_planned_at_the_time_they_took(
         assert estimate_cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
 
 
-def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: Expansion, a100: Machine) -> None:
+def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
     """Check that four runs that share a GPU for an hour count as one GPU-hour."""
     environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
     record = write(two_cells.members[0].subject, "done", cost={"worker_s": 3600.0}, environment=environment)
@@ -167,7 +167,7 @@ def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: Expansi
 
 
 def test_all_rehearsed_runs_of_a_form_count(
-    runs: RunsFolder, write: Writing, two_cells: Expansion, a100: Machine
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that speeds measured in a rehearsal are averaged over all runs of the same kind, encoder and image size."""
     subjects = [member.subject for member in two_cells.members[:2]]
@@ -184,7 +184,7 @@ def test_all_rehearsed_runs_of_a_form_count(
 
 def test_a_rehearsed_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
     """Check that a plan works after the rehearsal of a logistic regression, which has no updates to measure."""
-    member = expand("3", "laptop", 1, "linear_byol_pets").members[0]
+    member = expand_table("3", "laptop", 1, "linear_byol_pets").members[0]
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     for spec in (member.subject, member.evaluation):
         write_spec(rehearsal, spec)

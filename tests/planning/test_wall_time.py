@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.planning.cost_model import MachineSpeeds, RunCost
 from harness.planning.machines import find_machine
@@ -25,9 +25,9 @@ from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import Scheduler
 
-MEMBER = expand("5b", "imagenet", seeds=1, cell="byol").members[0]
+MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").members[0]
 
-CHOICE = expand("8", "imagenet", seeds=1, cell="byol").members[0].evaluation
+CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").members[0].evaluation
 
 
 def pretraining(key: str, hours: float) -> PlannedRun:

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.planning.gpu_sharing import is_small_run
 from harness.planning.gpus import ClusterGpus
@@ -24,7 +24,7 @@ Planner = Callable[..., Plan]
 
 def test_table_5b_gets_eight_gpus(planned: Planner) -> None:
     """Check that Table 5b's updates of 4,096 images get eight GPUs of 80 GB, and that two are refused."""
-    plan = planned(expand("5b", "imagenet"))
+    plan = planned(expand_table("5b", "imagenet"))
     chosen = choose_worker_counts(plan, plan.missing, ClusterGpus(8, 80))
     assert {chosen[run.key] for run in plan.missing if run.kind == "pretrain"} == {8}
     with pytest.raises(ConfigError) as refused:
@@ -36,7 +36,7 @@ def test_table_5b_gets_eight_gpus(planned: Planner) -> None:
 
 def test_requested_workers_are_checked_against_the_memory(planned: Planner) -> None:
     """Check that HARNESS_WORKERS sets the GPUs per run, and is refused if a run would not fit into their memory."""
-    plan = planned(expand("5b", "imagenet", seeds=1))
+    plan = planned(expand_table("5b", "imagenet", seeds=1))
     assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), asked=16).values()) == {16}
     with pytest.raises(ConfigError, match="needs 181 GB on one GPU, but each has 80 GB"):
         choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), asked=1)
@@ -63,7 +63,7 @@ def test_the_choice_against_exhaustive_search(
 
     The test tries all combinations of powers of two if there are at most 1,000, and otherwise 1,000 random ones.
     """
-    plan = planned(expand(table, "imagenet", seeds=1))
+    plan = planned(expand_table(table, "imagenet", seeds=1))
     forms = defaultdict[object, list[str]](list)
     for run in plan.missing:
         forms[run.cost.form if run.kind == "pretrain" else run.kind].append(run.key)
@@ -105,7 +105,7 @@ def fitting(plan: Plan, keys: Sequence[str], gpus: int, memory_gb: int) -> list[
 
 def test_a_run_stays_on_one_node_if_possible(planned: Planner) -> None:
     """Check that a run does not span nodes unless its memory requires it."""
-    plan = planned(expand("5b", "imagenet", seeds=1))
+    plan = planned(expand_table("5b", "imagenet", seeds=1))
     pretraining = next(run.key for run in plan.missing if run.kind == "pretrain")
     assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 141, per_node=6))[pretraining] == 4
     assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 80, per_node=6))[pretraining] == 8
@@ -115,7 +115,7 @@ def test_a_run_stays_on_one_node_if_possible(planned: Planner) -> None:
 @pytest.mark.parametrize("gpus", [1, 4, 8, 16, 64])
 def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int) -> None:
     """Check that a sweep would not end sooner if all its runs had the same number of GPUs."""
-    plan = planned(expand(table, "imagenet", seeds=1))
+    plan = planned(expand_table(table, "imagenet", seeds=1))
     specs = {**plan.subjects, **{run.key: run.spec for run in plan.runs}}
     for memory_gb in (24, 40, 80, 141):
         try:
@@ -134,14 +134,14 @@ def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int
 
 def test_small_runs_get_one_gpu(planned: Planner) -> None:
     """Check that small runs get one GPU, because more processes would take longer to start than the run takes."""
-    plan = planned(expand("5b", "laptop", seeds=1))
+    plan = planned(expand_table("5b", "laptop", seeds=1))
     assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80)).values()) == {1}
     assert all(is_small_run(run, {one.key: one for one in plan.runs}) for run in plan.missing)
 
 
 def test_activations_are_recomputed_only_if_gpus_are_missing(planned: Callable[..., Plan]) -> None:
     """Check that activations are recomputed only if there are too few GPUs for the run's memory."""
-    plan = planned(expand("5b", "imagenet", seeds=1, cell="byol"))
+    plan = planned(expand_table("5b", "imagenet", seeds=1, cell="byol"))
     pretraining = plan.missing[0].key
     for gpus, saves in ((8, True), (16, False)):
         workers = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, 40))
@@ -153,6 +153,6 @@ def test_activations_are_recomputed_only_if_gpus_are_missing(planned: Callable[.
 
 def test_a_choice_that_trains_gets_no_more_gpus_than_its_batch_allows(planned: Planner) -> None:
     """Check that the best segmentation is retrained on at most 16 GPUs, because its batch has only 16 images."""
-    plan = planned(expand("4a", "imagenet", 1))
+    plan = planned(expand_table("4a", "imagenet", 1))
     choices = [run for run in plan.missing if run.kind == "choice"]
     assert set(choose_worker_counts(plan, choices, ClusterGpus(64, 80)).values()) == {16}

@@ -10,8 +10,8 @@ from functools import cache
 
 import pytest
 
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
@@ -39,7 +39,7 @@ RESULTS = {
 }
 
 
-def readable(expansion: Expansion) -> Expansion:
+def readable(expansion: ExpandedTable) -> ExpandedTable:
     """Replace the run keys by readable ones such as `byol.0`, so that expected outputs do not depend on hashes."""
     members = tuple(
         replace(m, subject_key=f"{m.cell}.{m.seed}", evaluation_key=f"{m.cell}.{m.seed}.linear")
@@ -81,13 +81,13 @@ FATES = {
 
 
 @cache
-def expanded(table: str, profile: str) -> Expansion:
-    return readable(expand(table, profile))
+def expanded(table: str, profile: str) -> ExpandedTable:
+    return readable(expand_table(table, profile))
 
 
 @cache
 def layout_of(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
+    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
 
 
 def made_up(cell: str, metric: str, seed: int) -> float:
@@ -126,9 +126,9 @@ def table() -> Callable[..., Table]:
     """Return a function that builds Table 5b for any profile, from RESULTS or from other results."""
 
     def build(profile: str = "imagenet", results: Mapping[str, tuple[str, ...]] = RESULTS, **chosen: object) -> Table:
-        expansion = readable(expand("5b", profile, **chosen))  # type: ignore[arg-type]
+        expansion = readable(expand_table("5b", profile, **chosen))  # type: ignore[arg-type]
         return build_table(
-            read_table_layout("5b", declared_cells("5b")), expansion, collect_results(expansion, filled(results))
+            read_table_layout("5b", declared_cell_ids("5b")), expansion, collect_results(expansion, filled(results))
         )
 
     return build

@@ -20,8 +20,8 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
@@ -71,15 +71,15 @@ TOLD = st.one_of(
 
 @cache
 def _layout() -> TableLayout:
-    return read_table_layout("5b", declared_cells("5b"))
+    return read_table_layout("5b", declared_cell_ids("5b"))
 
 
 @cache
-def _expansion(profile: str, cell: str | None = None) -> Expansion:
-    return expand("5b", profile, None, cell)
+def _expansion(profile: str, cell: str | None = None) -> ExpandedTable:
+    return expand_table("5b", profile, None, cell)
 
 
-def _keys(expansion: Expansion) -> list[str]:
+def _keys(expansion: ExpandedTable) -> list[str]:
     return list(dict.fromkeys(key for m in expansion.members for key in (m.subject_key, m.evaluation_key)))
 
 
@@ -112,7 +112,7 @@ def _fate(told: list[Told | None]) -> str:
     return "done" if told[0] is not None and told[0].state == "done" else "pending"
 
 
-def _check(number: CellNumber, expansion: Expansion, world: Mapping[str, Told | None]) -> None:
+def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Told | None]) -> None:
     """Check one number of a table, and its state, against the results of all seeds."""
     values, fates, collapsed = {}, [], 0
     for member in expansion.members:
@@ -147,7 +147,7 @@ def _check(number: CellNumber, expansion: Expansion, world: Mapping[str, Told | 
     assert number.status == ("complete" if set(fates) == {"done"} else expected)
 
 
-def _table(expansion: Expansion, results: Results) -> Table:
+def _table(expansion: ExpandedTable, results: Results) -> Table:
     return build_table(_layout(), expansion, collect_results(expansion, results))
 
 
@@ -156,7 +156,7 @@ def _text(results: Mapping[str, float]) -> str:
     return repr(sorted(results.items()))
 
 
-def _check_all(expansion: Expansion, results: Results, world: Mapping[str, Told | None]) -> Table:
+def _check_all(expansion: ExpandedTable, results: Results, world: Mapping[str, Told | None]) -> Table:
     """Build a table, check its numbers and the explanation of each cell, and return the table."""
     table = _table(expansion, results)
     for number in itertools.chain(table.numbers.values(), table.untrained.values()):
@@ -218,11 +218,11 @@ def mlflow_uri(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.fixture(scope="module")
-def renamed() -> Callable[[], Expansion]:
+def renamed() -> Callable[[], ExpandedTable]:
     """Return a function that makes one cell of Table 5b with new run keys, because all examples share one MLflow."""
     number = itertools.count()
 
-    def make() -> Expansion:
+    def make() -> ExpandedTable:
         own = next(number)
         expansion = _expansion("imagenet", "byol")
         members = (
@@ -259,7 +259,7 @@ def _double(uri: str, key: str) -> None:
 
 @settings(max_examples=5, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
 @given(data=st.data())
-def test_any_mlflow(mlflow_uri: str, renamed: Callable[[], Expansion], data: st.DataObject) -> None:
+def test_any_mlflow(mlflow_uri: str, renamed: Callable[[], ExpandedTable], data: st.DataObject) -> None:
     """Check that results are read correctly from MLflow, even if MLflow contains one of the runs twice."""
     expansion = renamed()
     keys = _keys(expansion)

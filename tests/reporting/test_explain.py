@@ -6,7 +6,7 @@ import json
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
@@ -19,7 +19,7 @@ from harness.tracking.sync import sync_runs
 def test_a_partly_finished_cell(tmp_path: Path) -> None:
     """Check what `harness explain` shows about a partly finished cell, both as JSON and as text."""
     runs, store = RunsFolder(tmp_path / "runs"), MemoryStore("sqlite:///x")
-    expansion = expand("5b", "laptop", 2, "byol")
+    expansion = expand_table("5b", "laptop", 2, "byol")
     done = expansion.members[0]
     for key, kind, results in (
         (done.subject_key, "pretrain", {"pretrain.loss": 0.5}),
@@ -63,7 +63,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
 
 def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -> None:
     """Check that `harness explain` uses the results in MLflow if HARNESS_HOME does not contain the runs."""
-    expansion, store = expand("5b", "laptop", 1, "byol"), MemoryStore()
+    expansion, store = expand_table("5b", "laptop", 1, "byol"), MemoryStore()
     (member,) = expansion.members
     told = {"linear_imagenet.top1": 42.0}
     store.runs[member.evaluation_key] = TrackedRun(member.evaluation_key, "run", "done", "", told, {"odd": True})
@@ -76,7 +76,7 @@ def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -
 
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
     """Check that a supervised training, which evaluates itself, has no separate evaluation."""
-    expansion, store = expand("9", "laptop", 1, "supervised_50x1"), MemoryStore()
+    expansion, store = expand_table("9", "laptop", 1, "supervised_50x1"), MemoryStore()
     (member,) = expansion.members
     store.runs[member.subject_key] = TrackedRun(member.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {})
     facts = explain_cell(expansion, "supervised_50x1", LiveResults(store, None))

@@ -10,8 +10,8 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.expand import expand
-from harness.config.rehearsal import rehearsed, stand_ins
+from harness.config.expand import expand_table
+from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import RunCost, read_network_costs
@@ -40,7 +40,7 @@ def by_kind(planned: Callable[..., Plan]) -> Callable[..., dict[str, set[Resourc
     """Return a function that maps each kind of run in the given tables to the resources that such runs request."""
 
     def asked(profile: str, *tables: str, gpus: int = 4, place: Site | None = None) -> dict[str, set[ResourceDemand]]:
-        plan = planned(*(expand(table, profile, seeds=1) for table in tables))
+        plan = planned(*(expand_table(table, profile, seeds=1) for table in tables))
         found = resource_demands(plan, place or here(), ClusterGpus(gpus))
         assert set(found) == {run.key for run in plan.missing}
         return {run.kind: {found[one.key] for one in plan.missing if one.kind == run.kind} for run in plan.missing}
@@ -82,7 +82,7 @@ def test_only_large_runs_get_several_workers(by_kind: Callable[..., dict[str, se
 
 def test_the_number_of_workers_without_settings(planned: Callable[..., Plan]) -> None:
     """Check that by default, GPU memory determines a run's workers, and a node's CPU cores determine their threads."""
-    plan = planned(expand("5b", "imagenet", seeds=1))
+    plan = planned(expand_table("5b", "imagenet", seeds=1))
     nowhere = Path("/nowhere")
     nodes = [{"CPU": 96.0, "GPU": 8.0, GPU_MEMORY_KEY: 80.0}, {"CPU": 8.0}]
     asked = resource_demands(plan, Site(home=nowhere, data=nowhere, tracking_uri=""), summarize_gpus(nodes))
@@ -103,13 +103,13 @@ def test_bfloat16_on_an_old_gpu_is_refused_before_the_sweep(planned: Callable[..
     site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
     expected = r"a GPU does not support bfloat16, .*; set `precision: {value: float32}` .* \(under pretrain, linear\)"
     with pytest.raises(ConfigError, match=expected):
-        resource_demands(planned(expand("5b", "imagenet", seeds=1, cell="byol")), site, gpus)
-    assert resource_demands(planned(expand("5b", "laptop", seeds=1, cell="byol")), site, gpus)
+        resource_demands(planned(expand_table("5b", "imagenet", seeds=1, cell="byol")), site, gpus)
+    assert resource_demands(planned(expand_table("5b", "laptop", seeds=1, cell="byol")), site, gpus)
 
 
 def test_the_memory_of_the_plan_s_machine_is_the_default(planned: Callable[..., Plan]) -> None:
     """Check that the GPU memory of the planned machine is assumed if no node reports its own GPU memory."""
-    plan = planned(expand("5b", "imagenet", seeds=1, cell="byol"))
+    plan = planned(expand_table("5b", "imagenet", seeds=1, cell="byol"))
     plan = replace(plan, speeds=replace(plan.speeds, machine=find_machine("a100", "here")))
     asked = resource_demands(plan, Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri=""), ClusterGpus(8))
     assert max(one.workers for one in asked.values()) == 8
@@ -117,17 +117,17 @@ def test_the_memory_of_the_plan_s_machine_is_the_default(planned: Callable[..., 
 
 def test_a_rehearsal_requests_the_resources_of_the_real_runs(planned: Callable[..., Plan]) -> None:
     """Check that a rehearsal requests the GPUs of the real runs, so that it finds a lack of memory."""
-    whole, once = expand("5b", "imagenet"), expand("5b", "imagenet", seeds=1)
+    whole, once = expand_table("5b", "imagenet"), expand_table("5b", "imagenet", seeds=1)
     plan = planned(whole)
     gpus = ClusterGpus(64, 80.0, cores_per_gpu=12)
     site = Site(home=Path("/nowhere"), data=Path("/nowhere"), tracking_uri="")
-    short = rehearsed([once])
-    asked = RehearsedRuns(plan, stand_ins(short, [once])).demands(site, gpus)
+    short = shorten_for_rehearsal([once])
+    asked = RehearsedRuns(plan, map_short_to_full_keys(short, [once])).demands(site, gpus)
     real = resource_demands(plan, site, gpus)
     for quick, member in zip(short[0].members, once.members, strict=True):
         assert [asked[key] for key in quick.keys] == [real[key] for key in member.keys]
     finished = replace(plan, runs=tuple(replace(run, status="done") for run in plan.runs))
-    assert RehearsedRuns(finished, stand_ins(short, [once])).demands(site, gpus) == asked
+    assert RehearsedRuns(finished, map_short_to_full_keys(short, [once])).demands(site, gpus) == asked
 
 
 def test_runs_share_no_gpu_if_there_are_enough(by_kind: Callable[..., dict[str, set[ResourceDemand]]]) -> None:
@@ -181,7 +181,7 @@ def frozen(encoder: str) -> PlannedRun:
 def test_evaluations_of_a_frozen_encoder_share_a_gpu(planned: Callable[..., Plan]) -> None:
     """Check that evaluations of a frozen ResNet-50 share a GPU, while a ResNet-50 of width 4 needs a whole GPU."""
     names = ("resnet18_x1", "resnet50_x1", "resnet50_x4", "resnet200_x2")
-    plan = replace(planned(expand("5b", "imagenet", seeds=1)), runs=tuple(frozen(name) for name in names))
+    plan = replace(planned(expand_table("5b", "imagenet", seeds=1)), runs=tuple(frozen(name) for name in names))
     assert resource_demands(plan, here(), ClusterGpus(2)) == {
         "resnet18_x1": QUARTER,
         "resnet50_x1": QUARTER,
@@ -195,14 +195,14 @@ def test_runs_that_share_a_gpu_fit_into_it_together(
     planned: Callable[..., Plan], memory_gb: float | None, share: float
 ) -> None:
     """Check that transfer evaluations on Pets, which need 5.4 GB each, only share a GPU with enough memory for all."""
-    plan = planned(expand("3", "imagenet", seeds=1))
+    plan = planned(expand_table("3", "imagenet", seeds=1))
     plan = replace(plan, runs=tuple(run for run in plan.runs if run.kind == "logistic" and run.dataset == "pets"))
     assert {one.gpu for one in resource_demands(plan, here(), ClusterGpus(1, memory_gb)).values()} == {share}
 
 
 def test_a_choice_that_trains_gets_the_share_of_a_training(planned: Callable[..., Plan]) -> None:
     """Check that testing the best fine-tuned network needs a whole GPU only if the network is first trained again."""
-    plan = planned(expand("2a", "imagenet", seeds=1))
+    plan = planned(expand_table("2a", "imagenet", seeds=1))
     (first, *_) = [run for run in plan.runs if run.kind == "choice"]
     again = replace(first, spec=replace(first.spec, retrain="train+valid"))
     assert resource_demands(plan, here(), ClusterGpus(2))[first.key] == QUARTER

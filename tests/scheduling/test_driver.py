@@ -16,8 +16,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.planning.plan import Plan, subject_of
 from harness.planning.site import Site
 from harness.tracking.lease import read_lease
@@ -59,7 +59,7 @@ def lines(folder: Path) -> list[dict[str, object]]:
 
 
 def test_an_unreadable_status_is_read_again_later(
-    runs: RunsFolder, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, planned: Callable[..., Plan], two_cells: ExpandedTable, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run whose status cannot be read counts as running and is checked again later."""
     monkeypatch.setattr(driver, "read_status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
@@ -69,7 +69,7 @@ def test_an_unreadable_status_is_read_again_later(
 
 @pytest.fixture
 def driven(
-    tmp_path: Path, planned: Callable[..., Plan], two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, planned: Callable[..., Plan], two_cells: ExpandedTable, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[Callable[[Scheduler], None]], DriverOutcome]:
     """Return a function `drive(tune)`, which runs a sweep on failing storage and calls `tune` instead of Ray Tune."""
     nodes = {"node": {"CPU": 4.0}}
@@ -99,7 +99,7 @@ def test_a_finished_sweep_succeeds_despite_storage_errors(driven: Callable[..., 
 
 
 def test_nothing_is_written_into_a_run_that_cannot_be_read(
-    driven: Callable[..., DriverOutcome], runs: RunsFolder, two_cells: Expansion
+    driven: Callable[..., DriverOutcome], runs: RunsFolder, two_cells: ExpandedTable
 ) -> None:
     """Check that nothing is written into the folder of a run whose record is unreadable."""
     folder = runs.attempt_folder(two_cells.members[0].subject_key)
@@ -127,7 +127,7 @@ def test_runs_that_always_fail(
     data: Path,
     runs: RunsFolder,
     planned: Callable[..., Plan],
-    two_cells: Expansion,
+    two_cells: ExpandedTable,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Check a sweep in which one run kills its worker, one always raises an error, and one succeeds."""
@@ -194,7 +194,7 @@ def test_trials_start_together_and_reuse_processes(
     monkeypatch.setattr(watchdog.Watchdog, "on_step_begin", count)
     monkeypatch.setattr(driver, "_trainable", trial_without_training)
     monkeypatch.setattr(ray_cluster, "usable_cores", lambda: 4)
-    plan = planned(expand("5b", "laptop", seeds=4))
+    plan = planned(expand_table("5b", "laptop", seeds=4))
     outcome = execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
     assert (outcome.failed, outcome.skipped) == ((), ())
     assert max(pending) > 1

@@ -16,8 +16,8 @@ import pytest
 pytest.importorskip("ray.tune")
 
 from harness.cli import main
-from harness.config.expand import expand
-from harness.config.search_state import stopped_file
+from harness.config.expand import expand_table
+from harness.config.search_state import stopped_trainings_path
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import Plan
 from harness.scheduling.demand import ResourceDemand
@@ -45,11 +45,11 @@ class Driver:
     def declare(self, *options: str) -> None:
         over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
         assert main(["search", "byol_r50_300ep", *over, "--name", "mine", "--plan", *options]) == 0
-        self.keys = [member.subject_key for member in expand("mine", "laptop").members if member.pretraining]
+        self.keys = [member.subject_key for member in expand_table("mine", "laptop").members if member.pretraining]
 
     def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
         """Start the sweep, or start it again as after a crash of its driver."""
-        self.plan = plan = self.planned(*(replace(expand("mine", "laptop"), table=name) for name in tables))
+        self.plan = plan = self.planned(*(replace(expand_table("mine", "laptop"), table=name) for name in tables))
         (self.search,) = make_early_stoppers(plan, self.runs, self.said.append)
         self.running: dict[str, dict[str, Any]] = {}
         self.scheduler = Scheduler(
@@ -130,7 +130,7 @@ def test_only_the_best_quarter_continues(driver: Driver, places: int, crashes: i
     for crash in range(crashes):
         driver.start(places)
         driver.work(crash, attempts=3)
-        stopped_file("mine", "laptop").unlink(missing_ok=True)
+        stopped_trainings_path("mine", "laptop").unlink(missing_ok=True)
     driver.start(places)
     driver.work()
     expected = asha(SCORES)
@@ -165,7 +165,7 @@ def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.Captu
     driver.start()
     driver.work()
     stopped = {key: UPDATES[end - 1] for key, end in zip(driver.keys, asha(SCORES), strict=True) if end < 10}
-    after = expand("mine", "laptop")
+    after = expand_table("mine", "laptop")
     assert after.stopped == stopped
     assert len(driver.said) == len(stopped)
     assert {
@@ -192,7 +192,7 @@ def test_a_budget_of_wall_time(driver: Driver) -> None:
     for _ in range(2):
         driver.start()
         driver.work(attempts=2)
-        assert 0 not in expand("mine", "laptop").stopped.values()
+        assert 0 not in expand_table("mine", "laptop").stopped.values()
         driver.search.count_time(time.monotonic() + 2 * 3600)
     driver.work()
     assert driver.tenths() == [*asha(SCORES[:2]), *[0] * (TRIALS - 2)]

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.planning.plan import Plan, PlannedRun, RunStatus, subject_of
 
 pytest.importorskip("ray.tune")
@@ -82,7 +82,7 @@ class Tune:
 
 
 @pytest.fixture
-def tune(planned: Planning, two_cells: Expansion) -> Tune:
+def tune(planned: Planning, two_cells: ExpandedTable) -> Tune:
     """Return a sweep of two pretrainings, their evaluations and the evaluation of the untrained encoder."""
     plan = planned(two_cells)
     return Tune(plan, {key for key, subject in plan.subjects.items() if subject.kind == "random"})
@@ -144,7 +144,7 @@ def test_evaluations_of_a_diverged_run_are_dropped(tune: Tune) -> None:
 @pytest.fixture
 def tuned(planned: Planning) -> Tune:
     """Return a sweep of Table 8's BYOL row: a pretraining, two fine-tunings, and a run that selects the better one."""
-    return Tune(planned(expand("8", "laptop", seeds=1, cell="byol")), set())
+    return Tune(planned(expand_table("8", "laptop", seeds=1, cell="byol")), set())
 
 
 def test_a_choice_waits_for_all_its_candidates(tuned: Tune) -> None:
@@ -196,7 +196,9 @@ def test_candidates_of_a_diverged_subject_are_dropped(tuned: Tune) -> None:
     assert (tuned.frontier.failed, tuned.frontier.skipped) == ([], [])
 
 
-def test_subjects_of_earlier_sweeps_count(planned: Planning, two_cells: Expansion, write: Callable[..., Any]) -> None:
+def test_subjects_of_earlier_sweeps_count(
+    planned: Planning, two_cells: ExpandedTable, write: Callable[..., Any]
+) -> None:
     """Check that an evaluation starts immediately if its encoder was trained in an earlier sweep."""
     write(two_cells.members[0].subject, "done")
     plan = planned(two_cells)
@@ -208,7 +210,7 @@ def test_subjects_of_earlier_sweeps_count(planned: Planning, two_cells: Expansio
 
 def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, write: Callable[..., Any]) -> None:
     """Check that the best fine-tuning is selected even if another one diverged in an earlier sweep."""
-    cell = expand("8", "laptop", seeds=1, cell="byol")
+    cell = expand_table("8", "laptop", seeds=1, cell="byol")
     write(cell.members[0].subject, "done")
     write(cell.members[0].candidates[0], "diverged")
     write(cell.members[0].candidates[1], "done")
@@ -254,7 +256,7 @@ def test_a_run_of_a_dead_sweep_is_taken_over(tune: Tune, monkeypatch: pytest.Mon
 @pytest.fixture
 def paired(planned: Planning) -> Tune:
     """Return a sweep of Table 7's four evaluations of one encoder: two pairs that can each share a trial."""
-    plan = planned(expand("7", "laptop", seeds=1))
+    plan = planned(expand_table("7", "laptop", seeds=1))
     subject = next(run.key for run in plan.runs if run.kind == "pretrain")
     return Tune(replace(plan, runs=tuple(run for run in plan.runs if subject_of(run.spec) == subject)), {subject})
 
@@ -340,7 +342,7 @@ def test_a_run_that_failed_in_another_sweep_is_not_repeated(tune: Tune, monkeypa
 
 
 def test_a_run_that_fits_on_no_node_waits_for_one(
-    planned: Planning, two_cells: Expansion, monkeypatch: pytest.MonkeyPatch
+    planned: Planning, two_cells: ExpandedTable, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run that fits on no node waits while others run, is reported once, and starts on a new node."""
     monkeypatch.setattr(scheduler, "NODE_POLL_INTERVAL_S", 0.0)

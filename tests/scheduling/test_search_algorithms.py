@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.config.search_space import Range, Search, space
+from harness.config.search_space import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.scheduling.search_algorithms import OPTUNA_PROPOSALS_PER_ROUND, next_combinations
 
@@ -27,7 +27,7 @@ def untested(combinations: list[dict[str, Any]]) -> list[tuple[dict[str, Any], f
 def test_random_values_follow_their_distributions() -> None:
     """Check the ends and the medians of all kinds of ranges, and that the same search draws the same values."""
     over = {**RATE, "a.linear": "linear:-1:3", "a.whole": "int:2:8", "a.tau": "1-log:0.001:0.1", "a.name": ["x", "y"]}
-    search = Search(over=over)
+    search = SearchConfig(over=over)
     found = next_combinations(search, [], 400)
     assert found == next_combinations(search, [], 400)
     assert found[:10] == next_combinations(search, [], 10)
@@ -47,7 +47,7 @@ def test_random_values_follow_their_distributions() -> None:
 
 def test_no_combination_is_tried_twice() -> None:
     """Check that a small space is tried completely, also by a search that gets more trials later."""
-    search = Search(over={"a": [1, 2, 3], "b": ["x", "y"]})
+    search = SearchConfig(over={"a": [1, 2, 3], "b": ["x", "y"]})
     first = next_combinations(search, [], 4)
     rest = next_combinations(search, untested(first), 96)
     assert len(first) == 4
@@ -60,7 +60,7 @@ def test_optuna_learns_from_scores() -> None:
     """Check that Optuna tries values near the best ones, and that random search does not."""
     distance = {}
     for algorithm in ("random", "optuna"):
-        search = Search(over=RATE, algorithm=algorithm)  # type: ignore[arg-type]  # both are allowed
+        search = SearchConfig(over=RATE, algorithm=algorithm)  # type: ignore[arg-type]  # both are allowed
         tried: list[tuple[dict[str, Any], float | None]] = []
         while new := next_combinations(search, tried, 64 - len(tried)):
             assert algorithm == "random" or len(new) == OPTUNA_PROPOSALS_PER_ROUND
@@ -74,7 +74,7 @@ def test_optuna_learns_from_scores() -> None:
 def test_values_return_to_their_range(low: float, ratio: float, share: float) -> None:
     """Check that the number behind each rounded value lies inside the range, as Optuna requires."""
     for complement in (False, True):
-        one = Range("log", low, low * ratio, complement)
+        one = SearchRange("log", low, low * ratio, complement)
         drawn = min(low * ratio**share, one.high)
         assert one.low <= one.drawn(one.value(drawn)) <= one.high
 
@@ -83,6 +83,6 @@ def test_values_return_to_their_range(low: float, ratio: float, share: float) ->
 def test_ranges_that_contain_nothing(told: Any) -> None:
     """Check that a range without values gives one sentence, which names the setting."""
     with pytest.raises(ConfigError, match=r"^--over a\.b=.*must be a range"):
-        space({"a.b": told})
+        parse_search_space({"a.b": told})
     with pytest.raises(ConfigError, match="at least one range"):
-        space({})
+        parse_search_space({})

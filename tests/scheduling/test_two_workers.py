@@ -10,7 +10,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
@@ -50,7 +50,12 @@ def photos(tiny: tuple[Pretrain, Linear], data: Path) -> Pretrain:
 @pytest.mark.ffcv
 @pytest.mark.timeout(600)
 def test_two_workers_make_the_same_updates_as_one(
-    photos: Pretrain, two_cells: Expansion, planned: Callable[..., Plan], runs: RunsFolder, data: Path, tmp_path: Path
+    photos: Pretrain,
+    two_cells: ExpandedTable,
+    planned: Callable[..., Plan],
+    runs: RunsFolder,
+    data: Path,
+    tmp_path: Path,
 ) -> None:
     """Check that two workers and one process reach the same losses, weights and batch-norm statistics."""
     key = run_key(photos)

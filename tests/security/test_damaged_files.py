@@ -35,9 +35,9 @@ from hypothesis import strategies as st
 from PIL import Image
 
 from harness.commands.report import _report_from
-from harness.config.expand import expand, expanded
+from harness.config.expand import expand_table, expand_table_file
 from harness.config.sweep_file import read_sweep
-from harness.config.sweep_table import as_table
+from harness.config.sweep_table import sweep_to_table
 from harness.core.errors import UserError
 from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
 from harness.data.preparation.catalogue import READERS, find_reader
@@ -135,7 +135,7 @@ def imported(file: str, folder: Path) -> None:
 def results(file: str, folder: Path) -> None:
     """Write a results file into the folder, and create a checkout that defines the table of these results."""
     known = ResultsFile(CHECKOUT / "docs" / "results" / "laptop.json.gz")
-    write_results_file(folder / file, known, expand("5b", "laptop", seeds=1).runs(), "c0ffee")
+    write_results_file(folder / file, known, expand_table("5b", "laptop", seeds=1).runs(), "c0ffee")
     os.environ["HARNESS_ROOT"] = str(folder.parent / "checkout")
     if not (folder.parent / "checkout").exists():
         copy_declarations(folder.parent / "checkout")
@@ -185,7 +185,7 @@ def declared(folder: Path) -> None:
 
 
 def read_declared(folder: Path) -> None:
-    expanded(*as_table(*read_sweep(folder / "sweep.yaml")), "laptop")
+    expand_table_file(*sweep_to_table(*read_sweep(folder / "sweep.yaml")), "laptop")
 
 
 def stand_in(name: str, folder: Path) -> None:

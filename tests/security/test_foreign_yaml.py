@@ -81,7 +81,7 @@ def test_our_own_files_are_far_below_the_limits() -> None:
         path: path.stat().st_size for part in ("experiments", "tables") for path in (CHECKOUT / part).rglob("*.yaml")
     }
     assert len(sizes) > 90
-    assert max(sizes.values()) < yaml_document.LARGEST / 10
+    assert max(sizes.values()) < yaml_document.MAX_YAML_BYTES / 10
 
 
 def test_aliases_can_be_used(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.tables.latex import escape_latex
 from harness.reporting.tables.markdown import _escape
@@ -28,7 +28,7 @@ def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: p
     table.write_text(yaml.safe_dump(content))
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     with pytest.raises(ConfigError, match="may contain only letters, digits and"):
-        expand("5b", "laptop")
+        expand_table("5b", "laptop")
 
 
 def test_text_in_latex_tables_is_escaped() -> None:

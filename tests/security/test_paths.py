@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.config.experiment_files import named_file
+from harness.config.experiment_files import read_experiment_file
 from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
@@ -75,7 +75,7 @@ def test_names_of_declarations_cannot_contain_a_path(name: str) -> None:
     """Check that names of profiles, tables, recipes and imported encoders cannot contain a path."""
     for kind in ("profiles", "tables", "recipes", "imported"):
         with pytest.raises(ConfigError):
-            named_file(kind, name)  # type: ignore[arg-type]  # all are valid kinds
+            read_experiment_file(kind, name)  # type: ignore[arg-type]  # all are valid kinds
 
 
 @pytest.fixture

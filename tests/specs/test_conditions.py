@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import torch
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.data.augmentation.augment import make_views_torch
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_taps
@@ -24,7 +24,7 @@ IMAGES = 64
 def of_table_17(dataset: str, image_size: int) -> dict[str, Pretrain]:
     """Return the BYOL runs of Table 17 by cell, with the given dataset and image size."""
     found = {}
-    for member in expand("17", "laptop", 1).members:
+    for member in expand_table("17", "laptop", 1).members:
         if member.cell.startswith("byol"):
             assert isinstance(member.subject, Pretrain)
             data = replace(member.subject.data, dataset=dataset, image_size=image_size)
@@ -73,6 +73,6 @@ def test_the_smallest_size_that_is_blurred() -> None:
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:
     """Check that `condition` is equal for evaluations of different encoders that process images in the same way."""
     for table, cells in (("17", ("byol_baseline", "byol_remove_blur")), ("7", ("r50x1_plain", "r50x1_aug"))):
-        first, second = (next(m for m in expand(table, "laptop", 1).members if m.cell == cell) for cell in cells)
+        first, second = (next(m for m in expand_table(table, "laptop", 1).members if m.cell == cell) for cell in cells)
         assert first.evaluation_key != second.evaluation_key
         assert (first.condition == second.condition) == (table == "17")

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
 from harness.core.from_dict import from_dict
@@ -26,7 +26,7 @@ GOLDEN = GOLDEN_FOLDER / "keys"
 
 
 def _byol() -> Pretrain:
-    subject = expand("5b", "imagenet", 1, "byol").members[0].subject
+    subject = expand_table("5b", "imagenet", 1, "byol").members[0].subject
     assert isinstance(subject, Pretrain)
     return subject
 
@@ -41,7 +41,7 @@ def _objective(**changes: Any) -> str:
 def _keys(table: str, profile: str) -> dict[str, dict[str, dict[str, str]]]:
     """Return the keys of a table's runs, by cell and seed."""
     keys: dict[str, dict[str, dict[str, str]]] = {}
-    for member in expand(table, profile).members:
+    for member in expand_table(table, profile).members:
         both = {"subject": member.subject_key, "evaluation": member.evaluation_key}
         keys.setdefault(member.cell, {})[f"seed {member.seed}"] = both
     return keys
@@ -106,7 +106,7 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
     If `data.view` adds no other augmentation, the run key is the same as without `data.view`.
     """
     plain_one, changed = (
-        expand("7", "imagenet", 1, cell).members[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
+        expand_table("7", "imagenet", 1, cell).members[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
     )
     assert isinstance(plain_one, Linear)
     assert isinstance(changed, Linear)
@@ -118,7 +118,7 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
 
     assert key(flip=0.1, crop_area=(0.2, 0.9)) == run_key(changed) != key(hue=0.2)
     off = {"jitter": 0.0, "grayscale": 0.0, "blur": 0.0, "solarize": 0.0}
-    assert key(**off) == run_key(plain_one) == expand("1a", "imagenet", 1).members[0].evaluation_key
+    assert key(**off) == run_key(plain_one) == expand_table("1a", "imagenet", 1).members[0].evaluation_key
 
 
 def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int, ...]]:
@@ -132,7 +132,7 @@ def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int,
 @pytest.mark.parametrize("cell", ["byol", "pred_ema_beta1"])
 def test_every_field_affects_the_key(cell: str) -> None:
     """Check that every setting affects the run key: otherwise two different runs would count as one."""
-    spec = expand("5b", "imagenet", 1, cell).members[0].subject
+    spec = expand_table("5b", "imagenet", 1, cell).members[0].subject
     raw = plain(spec)
     seen = {run_key(spec)}
     for *parents, last in (leaf for leaf in _leaves(raw) if leaf[-1] not in ("kind", "name", "norm", "temperature")):
@@ -165,7 +165,7 @@ def test_the_order_of_keys_has_no_effect(random: Any) -> None:
 
 def test_the_canonical_form_does_not_change_again() -> None:
     """Check that converting a spec to its canonical form a second time does not change it."""
-    for member in expand("5b", "laptop").members:
+    for member in expand_table("5b", "laptop").members:
         assert member.subject.canonical() == member.subject
         assert run_key(member.subject) == member.subject_key
 

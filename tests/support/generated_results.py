@@ -6,8 +6,8 @@ import math
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.table_file import table_ids
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.layouts.figure_yaml import read_figure_layout
@@ -53,7 +53,7 @@ class GeneratedResults:
 
     def __init__(
         self,
-        expansions: Iterable[Expansion],
+        expansions: Iterable[ExpandedTable],
         state: StateRule = always_done,
         number: Callable[..., float] = generated_score,
     ) -> None:
@@ -109,7 +109,7 @@ def _points(spec: Pretrain, cell: str, seed: int, run_state: str) -> Iterable[Me
 
 
 def _layout(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
+    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
 
 
 def figure_inputs(
@@ -117,7 +117,7 @@ def figure_inputs(
 ) -> tuple[dict[str, Table], CurveReader]:
     """Return the tables and curves that `write_figure` needs for these figures."""
     names = dict.fromkeys(table for figure in figures for table in read_figure_layout(figure)[0].table_ids())
-    expansions = {name: expand(name, profile) for name in names if name in table_ids()}
+    expansions = {name: expand_table(name, profile) for name in names if name in table_ids()}
     tables = {}
     for name in names:
         layout, expansion = _layout(name), expansions.get(name)

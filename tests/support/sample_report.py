@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from harness.config.expand import declared_cells, expand
-from harness.config.expanded_table import Member
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import CellReplicate
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
@@ -79,7 +79,7 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
         if name not in table_ids():
             built.append(build_table(read_table_layout(name, ()), None, {}, profile))
             continue
-        layout, expansion = read_table_layout(name, declared_cells(name)), expand(name, profile)
+        layout, expansion = read_table_layout(name, declared_cell_ids(name)), expand_table(name, profile)
         for member in expansion.members:
             _add_cell_records(results, member, layout, expansion.cells.index(member.cell))
         built.append(build_table(layout, expansion, collect_results(expansion, results)))
@@ -99,7 +99,7 @@ def find_table(report: Report, name: str) -> Table:
     return next(table for table in report.tables if table.layout.table == name)
 
 
-def _add_cell_records(results: InMemoryResults, member: Member, layout: TableLayout, place: int) -> None:
+def _add_cell_records(results: InMemoryResults, member: CellReplicate, layout: TableLayout, place: int) -> None:
     """Store the records of a cell's pretraining and evaluation.
 
     Only finished pretrainings and untrained encoders have an evaluation. If several cells share a pretraining, its

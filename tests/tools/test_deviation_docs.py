@@ -12,9 +12,9 @@ import numpy as np
 import pytest
 from torch import nn
 
-from harness.config.expand import expand
-from harness.config.experiment_files import names_of, profile_names
-from harness.config.yaml_document import read_as, read_yaml
+from harness.config.expand import expand_table
+from harness.config.experiment_files import experiment_file_names, profile_names
+from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet
@@ -62,7 +62,7 @@ def test_handwritten_text_is_kept(checkout: Path) -> None:
 
 def test_recipes_use_the_paper_s_settings() -> None:
     """Check that recipes use the paper's settings, except for the augmentation of supervised training."""
-    released_file = read_as(ReleasedFile, read_yaml(CHECKOUT / "tables" / "released.yaml"))
+    released_file = document_to_dataclass(ReleasedFile, read_yaml(CHECKOUT / "tables" / "released.yaml"))
     differing = [(s.of, s.field) for s in released_file.settings if s.paper is not None and s.paper != our_value(s)]
     assert differing == [("recipes/supervised_r50", "data.views")]
     assert len({(s.of, s.field) for s in released_file.settings}) == len(released_file.settings)
@@ -110,7 +110,7 @@ def declared(of: str, field: str) -> Any:
 
 
 def statistics_batch(profile: str) -> int:
-    (member,) = expand("5b", profile, seeds=1, cell="byol").members
+    (member,) = expand_table("5b", profile, seeds=1, cell="byol").members
     assert member.pretraining is not None
     return member.pretraining.schedule.statistics_batch
 
@@ -170,12 +170,14 @@ def test_the_stated_precision() -> None:
     files = [
         read_yaml(CHECKOUT / "experiments" / of / f"{name}.yaml").data
         for of in ("recipes", "evaluations")
-        for name in names_of(of)
+        for name in experiment_file_names(of)
     ]
     kinds = {file.get("kind", "pretrain"): file["precision"] for file in files if "precision" in file}
     assert {kind for kind in kinds if kind in exceptions.lower()} == {k for k, used in kinds.items() if used == "tf32"}
     assert set(kinds.values()) == {"tf32", "bfloat16"}
     assert "`precision: bfloat16`" in text
-    pretrained = {name: expand("5b", name, seeds=1, cell="byol").members[0].pretraining for name in profile_names()}
+    pretrained = {
+        name: expand_table("5b", name, seeds=1, cell="byol").members[0].pretraining for name in profile_names()
+    }
     plain = {name for name, spec in pretrained.items() if spec is not None and spec.precision == "float32"}
     assert plain == {name for name in profile_names() if f"`{name}`" in exceptions}

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.core.processes import pid_namespace_id
 from harness.specs.imported import Imported
 from harness.specs.linear import Linear
@@ -29,7 +29,11 @@ Tiny = tuple[Pretrain, Linear]
 
 
 def test_unreadable_runs_of_other_users_are_left_alone(
-    runs: RunsFolder, tmp_path: Path, write: Callable[..., Record], two_cells: Expansion, forbid: Callable[[Path], None]
+    runs: RunsFolder,
+    tmp_path: Path,
+    write: Callable[..., Record],
+    two_cells: ExpandedTable,
+    forbid: Callable[[Path], None],
 ) -> None:
     """Check that files that only another user may read are not offered for deletion, and cause no error."""
     theirs, mine = (write(member.subject, "done").key for member in two_cells.members[:2])
@@ -50,7 +54,7 @@ def test_networks_of_candidates_are_deleted_after_the_choice(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that fine-tuned networks are deleted once the best one has been selected, while their records stay."""
-    member = expand("8", "laptop", seeds=1, cell="byol").members[0]
+    member = expand_table("8", "laptop", seeds=1, cell="byol").members[0]
     for spec in member.specs.values():
         write(spec, "done")
     networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in member.candidates]

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Expansion
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute
@@ -31,7 +31,7 @@ Tiny = tuple[Pretrain, Linear]
 
 
 def test_retiring_an_encoder_retires_its_evaluations(
-    runs: RunsFolder, two_cells: Expansion, write: Callable[..., Record]
+    runs: RunsFolder, two_cells: ExpandedTable, write: Callable[..., Record]
 ) -> None:
     """Check that retiring an encoder retires its evaluations too, but no other runs."""
     for member in two_cells.members[:2]:
@@ -60,7 +60,7 @@ def test_retiring_in_a_read_only_home(
 
 def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callable[..., Record]) -> None:
     """Check that retiring a fine-tuning also retires the run that selects the best, but not the other fine-tunings."""
-    member = expand("8", "laptop", seeds=1, cell="byol").members[0]
+    member = expand_table("8", "laptop", seeds=1, cell="byol").members[0]
     for spec in member.specs.values():
         write(spec, "done")
     first, second = (run_key(candidate) for candidate in member.candidates)

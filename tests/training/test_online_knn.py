@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.config.table_file import table_ids
@@ -64,7 +64,7 @@ def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     """Check by the planner's costs that all measurements need less than 1 % of any pretraining on GPUs."""
     specs, known = (
-        {m.pretraining for table in table_ids() for m in expand(table, profile, seeds=1).members},
+        {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).members},
         read_network_costs(),
     )
     for spec in (one for one in specs if one and one.objective.name != "supervised"):

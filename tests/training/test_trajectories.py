@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.pretraining import Pretrain
@@ -39,7 +39,7 @@ def cells() -> dict[tuple[str, str], Pretrain]:
     found: dict[str, tuple[str, str]] = {}
     specs: dict[tuple[str, str], Pretrain] = {}
     for table in TABLES:
-        for member in expand(table, "laptop", seeds=1).members:
+        for member in expand_table(table, "laptop", seeds=1).members:
             if isinstance(member.subject, Pretrain) and member.subject_key not in found:
                 found[member.subject_key] = (table, member.cell)
                 specs[table, member.cell] = _halved(member.subject)

@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from harness.config.table_file import read_as
-from harness.config.yaml_document import Document, read_yaml
+from harness.config.table_file import document_to_dataclass
+from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim
@@ -25,7 +25,7 @@ class ClaimsFile:
 def read_claims() -> tuple[Claim, ...]:
     """Read and check tables/claims.yaml; claims about cells that are in no table are allowed, but stay undecided."""
     document = _document()
-    claims = read_as(ClaimsFile, document).claims
+    claims = document_to_dataclass(ClaimsFile, document).claims
     ids: set[str] = set()
     for number, claim in enumerate(claims):
         where = f"claims[{number}]"
@@ -43,11 +43,11 @@ def read_claims() -> tuple[Claim, ...]:
     return claims
 
 
-def _document() -> Document:
+def _document() -> YamlDocument:
     return read_yaml(project_root() / "tables" / "claims.yaml")
 
 
-def _check_comparison(claim: Claim, document: Document, where: str) -> None:
+def _check_comparison(claim: Claim, document: YamlDocument, where: str) -> None:
     if len(claim.comparison.cells) < (2 if isinstance(claim.comparison, IsFalling) else 1):
         raise document.error(where, "names too few cells")
     terms = (claim.metric, *(str(term) for term in comparison_terms(claim.comparison)))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
-from harness.config.expanded_table import Expansion
+from harness.config.expanded_table import ExpandedTable
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
 from harness.tracking.metric_log import MetricPoint
@@ -73,7 +73,7 @@ class CurveReader:
     The metrics of each run are read only once.
     """
 
-    def __init__(self, results: Results, expansions: Iterable[Expansion]) -> None:
+    def __init__(self, results: Results, expansions: Iterable[ExpandedTable]) -> None:
         self._results = results
         self._expansions = {expansion.table: expansion for expansion in expansions}
         self._read: dict[str, list[MetricPoint]] = {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from harness.config.yaml_document import Document
+from harness.config.yaml_document import YamlDocument
 from harness.core.atomic_write import write_atomically
 from harness.core.from_dict import unknown_name_message
 from harness.reporting.figures.build import build_figure
@@ -39,7 +39,7 @@ def write_figure(figure: str, tables: Mapping[str, Table], curves: CurveReader, 
     return list(written)
 
 
-def _check_references(figure: FigureLayout, document: Document, tables: Mapping[str, Table]) -> None:
+def _check_references(figure: FigureLayout, document: YamlDocument, tables: Mapping[str, Table]) -> None:
     for reference in figure.cell_references():
         if reference.table not in tables:
             raise document.error(reference.key, unknown_name_message(reference.table, tables, "table"))

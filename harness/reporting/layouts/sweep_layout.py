@@ -7,15 +7,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, Self
 
-from harness.config.cells import UNTRAINED
-from harness.config.expand import declared_cells
-from harness.config.expanded_table import Expansion, Member, training
-from harness.config.experiment_files import named_file
-from harness.config.search_space import Search
-from harness.config.sweep_file import SweepFile, is_method
-from harness.config.sweep_table import as_table, method_title, varied
-from harness.config.table_file import read_table
-from harness.config.yaml_document import Document
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import declared_cell_ids
+from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
+from harness.config.experiment_files import read_experiment_file
+from harness.config.search_space import SearchConfig
+from harness.config.sweep_file import SweepFile, is_method_file
+from harness.config.sweep_table import method_title, sweep_to_table, varied_settings
+from harness.config.table_file import read_table_file
+from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import LabelValue, PaperNumber, Row, TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
@@ -48,7 +48,7 @@ class SweepLayout(TableLayout):
     baseline_cells: tuple[str, ...] = ()
     held_out_metric: str
     tested_cells: tuple[str, ...] | None
-    search: Search | None = None
+    search: SearchConfig | None = None
 
     @property
     def name(self) -> str:
@@ -81,11 +81,11 @@ class SweepLayout(TableLayout):
         return metric == self.held_out_metric or self.tested_cells is None or cell in self.tested_cells
 
 
-def build_sweep_layout(sweep: SweepFile, document: Document, expansion: Expansion) -> SweepLayout:
+def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: ExpandedTable) -> SweepLayout:
     """Return the layout of a sweep's table, whose labels are the values that the runs really use."""
-    declared = {cell.id: cell for cell in as_table(sweep, document)[0].cells}
-    cells = {member.cell: member for member in expansion.members if member.cell != UNTRAINED}
-    beside = tuple(Path(name).stem if is_method(name) else name for name in sweep.beside)
+    declared = {cell.id: cell for cell in sweep_to_table(sweep, document)[0].cells}
+    cells = {member.cell: member for member in expansion.members if member.cell != UNTRAINED_CELL}
+    beside = tuple(Path(name).stem if is_method_file(name) else name for name in sweep.beside)
     evaluation = next(iter(cells.values())).evaluation
     evaluation_name = getattr(evaluation, "evaluation", evaluation.kind)
     usual_metric = f"{evaluation_name}.{DATASETS[evaluation.data.dataset].metric}"
@@ -98,7 +98,7 @@ def build_sweep_layout(sweep: SweepFile, document: Document, expansion: Expansio
     if held_out not in METRICS and sweep.test == "chosen":
         problem = f"'{sweep.evaluate}' has no score on a held-out split, so there is nothing to choose by"
         raise ConfigError(f"{document.where('evaluate')}: {problem}; show all test results with `test: all`")
-    members, rows, titles = list(cells.values()), list[Row](), varied(sweep)
+    members, rows, titles = list(cells.values()), list[Row](), varied_settings(sweep)
     for number, (cell, member) in enumerate(cells.items(), 1):
         used = member.settings  # without a setting that names a file, such as `data.views`
         # the cells beside the varied ones have no grid
@@ -140,26 +140,29 @@ def build_sweep_layout(sweep: SweepFile, document: Document, expansion: Expansio
 
 def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[str, PaperNumber]], str]:
     """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
-    if sweep.values != "paper" or sweep.data or sweep.set or varied(sweep):
+    if sweep.values != "paper" or sweep.data or sweep.set or varied_settings(sweep):
         return {}, ""
     paper, sources = {}, []
     for encoder in sweep.encoders:
-        file = named_file("imported", encoder).data.get("source", {}).get("file")
-        if file in RELEASED_ENCODER_CELLS and read_table(RELEASED_ENCODER_CELLS[file][0])[0].evaluate == sweep.evaluate:
+        file = read_experiment_file("imported", encoder).data.get("source", {}).get("file")
+        if (
+            file in RELEASED_ENCODER_CELLS
+            and read_table_file(RELEASED_ENCODER_CELLS[file][0])[0].evaluate == sweep.evaluate
+        ):
             table, cell = RELEASED_ENCODER_CELLS[file]
-            layout = read_table_layout(table, declared_cells(table))
+            layout = read_table_layout(table, declared_cell_ids(table))
             paper[encoder] = {metric: layout.paper[cell][metric]}
             sources.append(layout.source)
     return paper, "; ".join(dict.fromkeys(sources))
 
 
-def _caption(sweep: SweepFile, members: list[Member]) -> str:
+def _caption(sweep: SweepFile, members: list[CellReplicate]) -> str:
     if sweep.encoders:
         return f"imported encoders, {sweep.evaluate} on {members[0].evaluation.data.dataset}"
     recipe = f"{sweep.recipe} with {sweep.method}" if sweep.method else sweep.recipe
     if sweep.beside:
         recipe += f" beside {', '.join(sweep.beside)}"
-    return f"{recipe}, {training([member.pretraining for member in members if member.pretraining], members)}"
+    return f"{recipe}, {describe_training([member.pretraining for member in members if member.pretraining], members)}"
 
 
 def _label(value: Any) -> LabelValue:

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import fields, is_dataclass, replace
 from typing import Any, get_type_hints
 
-from harness.config.table_file import paper_order, read_as
-from harness.config.yaml_document import Document, read_yaml
+from harness.config.table_file import document_to_dataclass, table_sort_key
+from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
@@ -19,7 +19,7 @@ from harness.specs.pretraining import Pretrain
 def table_layout_ids() -> list[str]:
     """Return the ids of all tables that can be printed, in the paper's order."""
     folder = project_root() / "tables"
-    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=paper_order)
+    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=table_sort_key)
 
 
 def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
@@ -29,7 +29,7 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
     whose numbers the paper quotes from other work; and the cells that `protocol_cells` returns.
     """
     document = read_yaml(project_root() / "tables" / f"table{table}.yaml")
-    layout = read_as(TableLayout, document)
+    layout = document_to_dataclass(TableLayout, document)
     if layout.table != table:
         raise document.error("table", f"is '{layout.table}' in the file of table {table}")
     layout = replace(
@@ -43,7 +43,7 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
     return layout
 
 
-def _expand_rows(layout: TableLayout, document: Document) -> Iterator[Row]:
+def _expand_rows(layout: TableLayout, document: YamlDocument) -> Iterator[Row]:
     """Yield the rows; each pattern such as `{group}_4096` is replaced by the cells of all groups."""
     for number, row in enumerate(layout.rows):
         where, name = f"rows[{number}]", "cells" if layout.groups else "cell"
@@ -75,7 +75,7 @@ def _expand_group_pattern(layout: TableLayout, cells: str) -> dict[str, str]:
     return {group: cells.replace("{group}", group) for group in layout.groups}
 
 
-def _check_rows(layout: TableLayout, document: Document, declared: tuple[str, ...]) -> None:
+def _check_rows(layout: TableLayout, document: YamlDocument, declared: tuple[str, ...]) -> None:
     for cell in layout.quoted:
         if cell in declared:
             problem = f"'{cell}' has runs: experiments/tables/table{layout.table}.yaml declares them"
@@ -93,7 +93,7 @@ def _check_rows(layout: TableLayout, document: Document, declared: tuple[str, ..
         _check_known(cell, cells, "cell", document, f"paper.{cell}")
 
 
-def _check_metrics(layout: TableLayout, document: Document) -> None:
+def _check_metrics(layout: TableLayout, document: YamlDocument) -> None:
     groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     for group in layout.groups or (NO_GROUP,):
         own = bool(layout.groups) and bool(layout.groups[group].metrics)
@@ -109,7 +109,7 @@ def _check_metrics(layout: TableLayout, document: Document) -> None:
                 raise document.error(f"paper.{cell}", f"'{metric}' has no column in this table")
 
 
-def _check_columns(layout: TableLayout, document: Document) -> None:
+def _check_columns(layout: TableLayout, document: YamlDocument) -> None:
     within = () if layout.bold.within is None else (layout.bold.within,)
     for key, names in (("merged", layout.merged), ("settings", layout.settings), ("bold.within", within)):
         for name in names:
@@ -126,6 +126,6 @@ def _is_field(cls: Any, dotted: str) -> bool:
     return not rest or _is_field(get_type_hints(cls)[name], rest)
 
 
-def _check_known(name: str, known: Collection[str], what: str, document: Document, key: str) -> None:
+def _check_known(name: str, known: Collection[str], what: str, document: YamlDocument, key: str) -> None:
     if name not in known:
         raise document.error(key, unknown_name_message(name, known, what))

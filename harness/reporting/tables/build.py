@@ -7,8 +7,8 @@ from dataclasses import replace
 from functools import partial, reduce
 from typing import Any
 
-from harness.config.expand import UNTRAINED
-from harness.config.expanded_table import Expansion, Member
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, protocol_numbers
 from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cells_by_group
@@ -30,7 +30,7 @@ def _number_without_runs(
 
 def build_table(
     layout: TableLayout,
-    expansion: Expansion | None,
+    expansion: ExpandedTable | None,
     collected: Mapping[str, list[SeedResult]],
     profile: str = "",
     prepared: PreparedDatasets = PreparedDatasets(),  # noqa: B008  # frozen
@@ -70,9 +70,9 @@ def build_table(
         layout=layout,
         profile=profile,
         stand_in=any(number.stand_in for number in numbers.values()),
-        numbers={key: number for key, number in numbers.items() if key[0] != UNTRAINED},
-        untrained={metric: number for (cell, metric), number in numbers.items() if cell == UNTRAINED},
-        cells=tuple(dict.fromkeys(cell for cell, _ in numbers if cell != UNTRAINED)),
+        numbers={key: number for key, number in numbers.items() if key[0] != UNTRAINED_CELL},
+        untrained={metric: number for (cell, metric), number in numbers.items() if cell == UNTRAINED_CELL},
+        cells=tuple(dict.fromkeys(cell for cell, _ in numbers if cell != UNTRAINED_CELL)),
         imported_cells=tuple(dict.fromkeys(member.cell for member in members if member.subject.imported)),
         used_values=_used_values(layout, members),
         scale_note=describe_scale(members),
@@ -92,7 +92,7 @@ def _complete_means(collected: Mapping[str, list[SeedResult]], metric: str) -> d
     return {number.cell: number.ours if number.seeds == number.seeds_required else None for number in numbers}
 
 
-def _fewer_seeds(expansion: Expansion | None) -> tuple[int, int] | None:
+def _fewer_seeds(expansion: ExpandedTable | None) -> tuple[int, int] | None:
     if expansion is None or len(expansion.seeds) >= expansion.seeds_declared:
         return None
     return len(expansion.seeds), expansion.seeds_declared
@@ -105,13 +105,13 @@ def _printed_numbers(layout: TableLayout, collected: Mapping[str, list[SeedResul
     for cell, group in cells.items():
         if cell in collected or not restricted:
             yield from ((cell, metric) for metric in layout.group_metrics(group) if layout.shows_result(cell, metric))
-    if UNTRAINED in collected:
-        shown = (metric for metric in layout.metrics if layout.shows_result(UNTRAINED, metric))
-        yield from ((UNTRAINED, metric) for metric in shown if not metric.startswith(PRETRAIN_METRIC_PREFIX))
+    if UNTRAINED_CELL in collected:
+        shown = (metric for metric in layout.metrics if layout.shows_result(UNTRAINED_CELL, metric))
+        yield from ((UNTRAINED_CELL, metric) for metric in shown if not metric.startswith(PRETRAIN_METRIC_PREFIX))
 
 
 def _number_from_runs(
-    cell: str, metric: str, results: list[SeedResult], members: list[Member], paper: PaperNumber | None
+    cell: str, metric: str, results: list[SeedResult], members: list[CellReplicate], paper: PaperNumber | None
 ) -> CellNumber:
     """Combine the results of all seeds for one cell and metric, and compare the result with the paper's number.
 
@@ -135,7 +135,7 @@ def _verdict(number: CellNumber) -> Verdict | None:
     return judge_equivalence(list(number.values.values()), number.paper)
 
 
-def _used_values(layout: TableLayout, members: Iterable[Member]) -> dict[tuple[str, str], Any]:
+def _used_values(layout: TableLayout, members: Iterable[CellReplicate]) -> dict[tuple[str, str], Any]:
     """Return the values that our runs used for settings, where they differ from the values in the row's labels.
 
     The keys of the returned dictionary are pairs of a cell and a column. Settings whose value is None have no effect,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from harness.config.expanded_table import Expansion, Member
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
@@ -60,7 +60,7 @@ class SeedResult:
         return bool(self.subject is not None and self.subject.flags.get("collapsed"))
 
 
-def collect_results(expansion: Expansion, results: Results) -> dict[str, list[SeedResult]]:
+def collect_results(expansion: ExpandedTable, results: Results) -> dict[str, list[SeedResult]]:
     """Return the results of every cell, sorted by seed."""
     keys = {key for member in expansion.members for key in member.keys}
     stored = results.find(sorted(keys))
@@ -70,7 +70,7 @@ def collect_results(expansion: Expansion, results: Results) -> dict[str, list[Se
     return cells
 
 
-def _seed_result(member: Member, stored: Mapping[str, TrackedRun]) -> SeedResult:
+def _seed_result(member: CellReplicate, stored: Mapping[str, TrackedRun]) -> SeedResult:
     return SeedResult(
         member.seed,
         member.subject_key,

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, get_args
 
-from harness.config.cells import UNTRAINED
+from harness.config.cells import UNTRAINED_CELL
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber
@@ -66,7 +66,7 @@ def _sweep_notes(table: Table) -> Iterator[str]:
 def _changed_code_notes(table: Table) -> Iterator[str]:
     """Yield a note that names the cells whose results might be different with the current code."""
     if table.changed_code_cells:
-        untrained = ["the untrained encoder"] if UNTRAINED in table.changed_code_cells else []
+        untrained = ["the untrained encoder"] if UNTRAINED_CELL in table.changed_code_cells else []
         every = set(table.changed_code_cells) >= set(table.cells)
         cells = (
             "every cell"

@@ -6,10 +6,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from harness.config.expanded_table import Member, Replaced, training
+from harness.config.expanded_table import CellReplicate, ReplacedSetting, describe_training
 
 
-def notable_replacements(members: Iterable[Member]) -> dict[str, tuple[Replaced, ...]]:
+def notable_replacements(members: Iterable[CellReplicate]) -> dict[str, tuple[ReplacedSetting, ...]]:
     """Return for each cell the changed settings that a reader of the table must know.
 
     A profile may replace each value of the paper, such as 4096 units by 256 and tau 0.996 by 0.95. The table needs no
@@ -24,7 +24,7 @@ def notable_replacements(members: Iterable[Member]) -> dict[str, tuple[Replaced,
     if not any(replaced.values()):
         return {}
     settings = {cell: member.settings for cell, member in cells.items()}
-    notable: defaultdict[str, list[Replaced]] = defaultdict(list)
+    notable: defaultdict[str, list[ReplacedSetting]] = defaultdict(list)
     for setting in dict.fromkeys(setting for cell_overrides in replaced.values() for setting in cell_overrides):
         changed = {
             cells[cell].evaluation.kind for cell, cell_overrides in replaced.items() if setting in cell_overrides
@@ -47,17 +47,17 @@ def notable_replacements(members: Iterable[Member]) -> dict[str, tuple[Replaced,
     return {cell: tuple(overrides) for cell, overrides in notable.items()}
 
 
-def _most_common_value(value_pairs: Mapping[tuple[str, str], int], replaced: Replaced) -> str:
+def _most_common_value(value_pairs: Mapping[tuple[str, str], int], replaced: ReplacedSetting) -> str:
     """Return the value that most cells have here if they have the value `replaced.paper` in the paper."""
     return max(
         (count, value_here) for (paper, value_here), count in value_pairs.items() if paper == repr(replaced.paper)
     )[1]
 
 
-def _unchanged_setting(setting: str, settings: Mapping[str, Any]) -> Replaced:
+def _unchanged_setting(setting: str, settings: Mapping[str, Any]) -> ReplacedSetting:
     """Return a setting that the profile did not change; its value is None if the cell does not have the setting."""
     value = settings.get(setting)
-    return Replaced(setting, value, value)
+    return ReplacedSetting(setting, value, value)
 
 
 def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[str, ...]]:
@@ -68,7 +68,7 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
     return [tuple(cells) for identity, cells in groups.items() if identity and len(cells) > 1]
 
 
-def describe_scale(members: Sequence[Member]) -> str:
+def describe_scale(members: Sequence[CellReplicate]) -> str:
     """Describe the data and epochs with which the runs of a table are trained; return "" if all is as in the paper.
 
     If data and epochs are the same as in the paper, describe all settings that differ from the paper's.
@@ -81,4 +81,4 @@ def describe_scale(members: Sequence[Member]) -> str:
         changed[replaced.setting].add(str(replaced.here))
     if not changed.keys() & {"data.dataset", "schedule.epochs"}:
         return ", ".join(f"{setting} {' and '.join(sorted(here))}" for setting, here in changed.items())
-    return training(pretrainings, members)
+    return describe_training(pretrainings, members)

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
-from harness.config.expanded_table import Replaced
+from harness.config.expanded_table import ReplacedSetting
 from harness.reporting.layouts.table_layout import NumberColumn, Row, TableLayout, cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
 
@@ -48,7 +48,7 @@ class Table:
     imported_cells: tuple[str, ...]
     used_values: Mapping[tuple[str, str], Any] = field(default_factory=dict)
     scale_note: str = ""
-    replaced: Mapping[str, tuple[Replaced, ...]] = field(default_factory=dict)
+    replaced: Mapping[str, tuple[ReplacedSetting, ...]] = field(default_factory=dict)
     same_run_cells: Sequence[tuple[str, ...]] = ()
     same_condition_cells: Sequence[tuple[str, ...]] = ()
     fewer_seeds: tuple[int, int] | None = None

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import declared_cells, expand
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute
@@ -41,7 +41,7 @@ def ended(runs: RunsFolder, place: RunContext, data: Path, spec: Detection | Dep
 
 def printed(table: str, cell: str) -> set[str]:
     """Return the metrics that a table prints for a cell."""
-    layout = read_table_layout(table, declared_cells(table))
+    layout = read_table_layout(table, declared_cell_ids(table))
     (group,) = (group for row in layout.rows for group, name in cells_by_group(row).items() if name == cell)
     return set(layout.group_metrics(group))
 
@@ -58,7 +58,7 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: Detection | Depth)
 @pytest.mark.slow
 def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a detection run uses the test images once, and reports the metric that Table 4a prints."""
-    spec = expand("4a", "laptop", 1, "byol_detection").members[0].evaluation
+    spec = expand_table("4a", "laptop", 1, "byol_detection").members[0].evaluation
     assert isinstance(spec, Detection)
     small = replace(spec, **SMALL, samples=8, warmup_steps=0)
     record = ended(runs, place, data, small)
@@ -69,7 +69,7 @@ def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: Run
 
 def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that depth estimation uses the test images once, and reports the five metrics that Table 4b prints."""
-    spec = expand("4b", "laptop", 1, "byol").members[0].evaluation
+    spec = expand_table("4b", "laptop", 1, "byol").members[0].evaluation
     assert isinstance(spec, Depth)
     small = replace(spec, **SMALL)
     record = ended(runs, place, data, small)
@@ -79,7 +79,7 @@ def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, pl
 
 def test_a_diverged_segmentation_does_not_delay_the_choice(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a segmentation that diverges counts as ended, so that the best of the others can be selected."""
-    member = expand("4a", "laptop", 1, "byol_segmentation").members[0]
+    member = expand_table("4a", "laptop", 1, "byol_segmentation").members[0]
     one = member.candidates[0]
     assert isinstance(one, Segmentation)
     wild = replace(one, **SMALL, learning_rate=1e30, crop=17)
@@ -93,7 +93,9 @@ def test_a_diverged_segmentation_does_not_delay_the_choice(runs: RunsFolder, pla
 def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
     """Check that the best segmentation is selected right after its candidates, and check the numbers of updates."""
     plan = make_plan(
-        [expand("4a", "laptop", 1), expand("4b", "laptop", 1)], runs, MachineSpeeds(find_machine("cpu", "here"))
+        [expand_table("4a", "laptop", 1), expand_table("4b", "laptop", 1)],
+        runs,
+        MachineSpeeds(find_machine("cpu", "here")),
     )
     kinds = [run.kind for run in plan.runs]
     assert kinds.count("pretrain") == 2

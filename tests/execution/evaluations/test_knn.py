@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.execution.context import RunContext
 from harness.execution.run import execute
 from harness.planning.cost_model import MachineSpeeds, estimate_cost
@@ -36,7 +36,7 @@ def _table(own_checkout: Path) -> None:
 
 def test_the_cost_at_the_papers_scale() -> None:
     """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
-    (member,) = expand("neighbours", "imagenet", cell="byol").members
+    (member,) = expand_table("neighbours", "imagenet", cell="byol").members
     assert isinstance(member.subject, Pretrain)
     scale = MachineSpeeds(find_machine("a100", "here"))
     pretraining, evaluation = (estimate_cost(spec, member.specs, scale) for spec in (member.subject, member.evaluation))
@@ -47,7 +47,7 @@ def test_the_cost_at_the_papers_scale() -> None:
 
 def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> None:
     """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
-    (member,) = expand("neighbours", "laptop", cell="random").members
+    (member,) = expand_table("neighbours", "laptop", cell="random").members
     assert isinstance(member.evaluation, Knn)
     write_spec(runs, member.subject)
     key = write_spec(runs, member.evaluation)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import declared_cells
+from harness.config.expand import declared_cell_ids
 from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.claims.claims_yaml import read_claims
@@ -22,7 +22,7 @@ CLAIMS = {claim.id: claim for claim in read_claims()}
 
 
 def layout_of(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
+    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
 
 
 LAYOUTS = {table: layout_of(table) for table in table_layout_ids()}

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import declared_cells
+from harness.config.expand import declared_cell_ids
 from harness.config.table_file import table_ids
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
@@ -35,7 +35,7 @@ PRINTS_NO_NUMBER = {"initial_scale_matters_little"}  # for this claim, the paper
 
 
 def layout_of(table: str) -> TableLayout:
-    return read_table_layout(table, declared_cells(table) if table in table_ids() else ())
+    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
 
 
 LAYOUTS = {table: layout_of(table) for table in table_layout_ids()}

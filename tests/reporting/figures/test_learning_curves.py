@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.reporting.figures.learning_curves import CurveReader, LearningCurve
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import Pretrain
@@ -20,7 +20,7 @@ LOSS = "pretrain.loss"
 
 
 def _of(state=always_done) -> tuple[GeneratedResults, CurveReader]:  # type: ignore[no-untyped-def]
-    expansions = [expand("20", "laptop")]
+    expansions = [expand_table("20", "laptop")]
     results = GeneratedResults(expansions, state)
     return results, CurveReader(results, expansions)
 
@@ -28,7 +28,7 @@ def _of(state=always_done) -> tuple[GeneratedResults, CurveReader]:  # type: ign
 def test_updates_are_drawn_at_their_epoch() -> None:
     """Check that update k is drawn at epoch k * batch / images."""
     _, curves = _of()
-    spec = next(m.subject for m in expand("20", "laptop").members if m.cell == "none")
+    spec = next(m.subject for m in expand_table("20", "laptop").members if m.cell == "none")
     assert isinstance(spec, Pretrain)
     images = DATASETS["digits"].train_images + DATASETS["digits"].valid_images
     line = curves.curve("20", "none", LOSS).lines[2]
@@ -102,7 +102,7 @@ def test_points_that_are_not_finite_are_left_out(told: float) -> None:
 
 def test_untrained_rows_have_no_curve() -> None:
     """Check that curves are empty for untrained encoders, unknown tables and metrics that no run has reported."""
-    expansion = expand("raft1", "laptop")
+    expansion = expand_table("raft1", "laptop")
     curves = CurveReader(GeneratedResults([expansion]), [expansion])
     assert curves.curve("raft1", "rand_baseline", LOSS) == LearningCurve({}, {}, {})
     assert curves.epochs("raft1", "rand_baseline") is None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import protocol_numbers
 from harness.reporting.layouts.table_yaml import read_table_layout
@@ -35,7 +35,7 @@ def test_table_10_shows_only_prepared_datasets() -> None:
 
 def test_table_6_shows_the_settings_of_the_baseline() -> None:
     """Check that Table 6 shows the augmentation settings with which the BYOL baseline is trained."""
-    (member,) = expand("5b", "imagenet", 1, "byol").members
+    (member,) = expand_table("5b", "imagenet", 1, "byol").members
     assert isinstance(member.subject, Pretrain)
     first, second = member.subject.data.views.first, member.subject.data.views.second
     told = protocol_numbers("6", "imagenet", PreparedDatasets())

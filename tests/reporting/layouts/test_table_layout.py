@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.config.expand import declared_cells
+from harness.config.expand import declared_cell_ids
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 
@@ -12,15 +12,15 @@ from harness.reporting.layouts.table_yaml import read_table_layout, table_layout
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_every_cell_has_its_own_name(table: str) -> None:
     """Check that every cell of a table has a unique name, which the notes below the table use instead of its id."""
-    names = read_table_layout(table, declared_cells(table) if table in table_ids() else ()).cell_names().values()
+    names = read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ()).cell_names().values()
     assert len(set(names)) == len(names)
     assert all(names)
 
 
 def test_how_cells_are_named() -> None:
     """Check that a cell is named by its label if that is unique, and otherwise by column titles and values."""
-    names = read_table_layout("5b", declared_cells("5b")).cell_names()
+    names = read_table_layout("5b", declared_cell_ids("5b")).cell_names()
     assert names["simclr"] == "SimCLR"
     assert names["pred_online_beta0"] == "predictor, no target network, β 0"
-    batches = read_table_layout("16", declared_cells("16"))
+    batches = read_table_layout("16", declared_cell_ids("16"))
     assert batches.short_names(["byol_256", "simclr_64", "byol_64"]) == ["batch size 256, BYOL", "batch size 64"]

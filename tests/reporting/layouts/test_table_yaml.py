@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import declared_cells
+from harness.config.expand import declared_cell_ids
 from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import PaperNumber, cells_by_group
@@ -30,7 +30,7 @@ PAPER_5B = [
 
 def test_the_numbers_of_table_5b() -> None:
     """Check the rows and numbers of Table 5b against the paper."""
-    layout = read_table_layout("5b", declared_cells("5b"))
+    layout = read_table_layout("5b", declared_cell_ids("5b"))
     rows: list[object] = [
         (row.get("label"), row["predictor"], row["target"], row["beta"], layout.paper[str(row["cell"])][TOP1].mean)
         for row in layout.rows
@@ -41,12 +41,12 @@ def test_the_numbers_of_table_5b() -> None:
 
 def test_the_labels_of_a_row_match_its_objective() -> None:
     """Check that the labels of each row of Table 5b match the loss with which its networks are trained."""
-    from harness.config.expand import expand  # noqa: PLC0415
+    from harness.config.expand import expand_table  # noqa: PLC0415
     from harness.specs.pretraining import Pretrain  # noqa: PLC0415
 
-    layout = read_table_layout("5b", declared_cells("5b"))
+    layout = read_table_layout("5b", declared_cell_ids("5b"))
     rows = {row["cell"]: row for row in layout.rows}
-    for member in expand("5b", "imagenet", 1).members:
+    for member in expand_table("5b", "imagenet", 1).members:
         assert isinstance(member.subject, Pretrain)
         objective, row = member.subject.objective, rows[member.cell]
         assert (objective.predictor, objective.target == "ema", objective.beta) == (
@@ -71,7 +71,7 @@ def test_every_table_has_a_layout() -> None:
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_declarations_and_layouts_agree(table: str) -> None:
     """Check that each cell of a table layout is declared in experiments/tables/, or marked as quoted from a paper."""
-    declared = declared_cells(table) if table in table_ids() else ()
+    declared = declared_cell_ids(table) if table in table_ids() else ()
     layout = read_table_layout(table, declared)
     shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
     assert len(set(shown)) == len(shown)
@@ -103,7 +103,7 @@ SUMS = {
 @pytest.mark.parametrize("table", SUMS)
 def test_the_papers_numbers_add_up(table: str) -> None:
     """Check how many of the paper's numbers each table layout contains, and their sum, to find typing errors."""
-    cells = declared_cells(table) if table in table_ids() else ()
+    cells = declared_cell_ids(table) if table in table_ids() else ()
     numbers = [number for told in read_table_layout(table, cells).paper.values() for number in told.values()]
     assert (len(numbers), round(sum(number.mean for number in numbers), 3)) == SUMS[table]
     assert not any(number.half_range for number in numbers)
@@ -112,7 +112,7 @@ def test_the_papers_numbers_add_up(table: str) -> None:
 def test_repeated_numbers_are_equal() -> None:
     """Check that numbers that the paper prints in two tables are equal in both layouts."""
     named = ("1a", "1b", "4a", "4b", "7", "9", "11", "12")
-    cells = {table: declared_cells(table) if table in table_ids() else () for table in named}
+    cells = {table: declared_cell_ids(table) if table in table_ids() else () for table in named}
     numbers = {table: read_table_layout(table, cells[table]).paper for table in named}
     for short, long in (("4a", "11"), ("4b", "12")):
         assert numbers[short].items() <= numbers[long].items()
@@ -179,7 +179,7 @@ def test_mistakes_in_a_layout(
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
     with pytest.raises(ConfigError) as caught:
-        read_table_layout("5b", declared_cells("5b"))
+        read_table_layout("5b", declared_cell_ids("5b"))
     assert str(caught.value).startswith(f"tables/table5b.yaml:{line}: ")
     assert problem in str(caught.value)
 
@@ -211,6 +211,6 @@ def test_mistakes_in_a_layout_with_groups(
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
     with pytest.raises(ConfigError) as caught:
-        read_table_layout("16", declared_cells("16"))
+        read_table_layout("16", declared_cell_ids("16"))
     assert str(caught.value).startswith(f"tables/table16.yaml:{line}: ")
     assert problem in str(caught.value)

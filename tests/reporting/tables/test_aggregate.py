@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import declared_cells, expand
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.aggregate import aggregate_seeds
@@ -153,12 +153,12 @@ def test_every_printed_cell_has_a_number(example: Build) -> None:
 
 def test_a_diverged_run_has_no_number_in_map() -> None:
     """Check that a diverged run counts as random guessing in columns of accuracy, but has no number in those of mAP."""
-    layout = read_table_layout("3", declared_cells("3"))
+    layout = read_table_layout("3", declared_cell_ids("3"))
     for cell, metric, chance in (
         ("linear_byol_voc2007", "transfer.map11", None),
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
     ):
-        expansion, store = expand("3", "imagenet", cell=cell), MemoryStore()
+        expansion, store = expand_table("3", "imagenet", cell=cell), MemoryStore()
         subject = expansion.members[0].subject_key
         store.runs[subject] = TrackedRun(subject, "r", "diverged", "")
         made = build_table(layout, expansion, collect_results(expansion, store))
@@ -178,17 +178,17 @@ def test_an_untrained_encoder_is_not_pending(example: Build) -> None:
 
 def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     """Check that a table does not use runs of another profile."""
-    small, paper = expand("5b", "cifar10"), expand("5b", "imagenet")
+    small, paper = expand_table("5b", "cifar10"), expand_table("5b", "imagenet")
     store = MemoryStore()
     for member in small.members:
         store.runs[member.evaluation_key] = TrackedRun(member.evaluation_key, "r", "done", "", {TOP1: 50.0})
-    made = build_table(read_table_layout("5b", declared_cells("5b")), paper, collect_results(paper, store))
+    made = build_table(read_table_layout("5b", declared_cell_ids("5b")), paper, collect_results(paper, store))
     assert {number.status for number in made.numbers.values()} == {"pending"}
 
 
 def test_each_seed_gets_its_own_results() -> None:
     """Check that each seed gets the results of its own runs."""
-    expansion = expand("5b", "laptop", 2)
+    expansion = expand_table("5b", "laptop", 2)
     store = MemoryStore()
     wanted = expansion.members[3]
     store.runs[wanted.evaluation_key] = TrackedRun(wanted.evaluation_key, "r", "done", "", {TOP1: 50.0})

@@ -6,18 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.expand import expand
-from harness.config.expanded_table import Member
+from harness.config.expand import expand_table
+from harness.config.expanded_table import CellReplicate
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.collect import collect_results
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import LiveResults
 from harness.tracking.store import TrackedRun
 
-EIGHT = expand("8", "laptop", cell="byol")
+EIGHT = expand_table("8", "laptop", cell="byol")
 
 
-def member() -> Member:
+def member() -> CellReplicate:
     """Return the runs for BYOL in Table 8 at the laptop profile: pretraining, two fine-tunings, choice of the best."""
     (only,) = EIGHT.members
     return only

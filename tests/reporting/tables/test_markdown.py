@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from harness.config.expand import declared_cells, expand
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.build import build_table
@@ -72,9 +72,9 @@ def test_a_table_of_one_cell(table: Build) -> None:
     """Check that a table for which only one cell is requested has only the row and the columns of this cell."""
     lines = render_markdown(table(cell="nopred_ema_beta1")).splitlines()
     assert len([line for line in lines if line.startswith("|")]) == 3
-    expansion = expand("16", "imagenet", 1, "byol_512")
+    expansion = expand_table("16", "imagenet", 1, "byol_512")
     one = build_table(
-        read_table_layout("16", declared_cells("16")), expansion, collect_results(expansion, MemoryStore())
+        read_table_layout("16", declared_cell_ids("16")), expansion, collect_results(expansion, MemoryStore())
     )
     header, _, row = [line for line in render_markdown(one).splitlines() if line.startswith("|")]
     assert [cell.strip() for cell in header.strip("|").split("|")] == [

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.config.expand import declared_cells, expand
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.layouts.figure_yaml import read_figure_layout
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
@@ -27,9 +27,9 @@ def told(table: Table, cell: str) -> dict[str, tuple[object, object]]:
 
 def test_rows_with_a_replaced_encoder_are_marked() -> None:
     """Check that rows with a replaced encoder are marked, and that rows with the same run are listed."""
-    expansion = expand("9", "laptop")
+    expansion = expand_table("9", "laptop")
     table = build_table(
-        read_table_layout("9", declared_cells("9")), expansion, collect_results(expansion, MemoryStore())
+        read_table_layout("9", declared_cell_ids("9")), expansion, collect_results(expansion, MemoryStore())
     )
     assert told(table, "byol_152x3") == {"model.encoder": ("resnet152", "resnet_tiny"), "model.width": (3, 2)}
     marked = [
@@ -72,9 +72,9 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
 
 def test_cells_that_share_a_run_are_listed_once() -> None:
     """Check that cells that share a run are not listed again under "Same condition at this profile"."""
-    expansion = expand("16", "laptop")
+    expansion = expand_table("16", "laptop")
     table = build_table(
-        read_table_layout("16", declared_cells("16")), expansion, collect_results(expansion, MemoryStore())
+        read_table_layout("16", declared_cell_ids("16")), expansion, collect_results(expansion, MemoryStore())
     )
     assert [line for line in footer_lines(table) if line.startswith("Same ")] == [
         "Same run at this profile: batch size 128, BYOL = batch size 64, BYOL; "
@@ -95,7 +95,9 @@ def test_settings_tuned_for_some_rows(example: Build, tuned_profile: str) -> Non
 def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
     """Check that a changed setting is reported for each affected cell, even if these are most cells of a figure."""
     shown = {one.cell for one in read_figure_layout("raft5")[0].cell_references()}
-    replaced = notable_replacements(member for member in expand("raft3", tuned_profile).members if member.cell in shown)
+    replaced = notable_replacements(
+        member for member in expand_table("raft3", tuned_profile).members if member.cell in shown
+    )
     of = {cell: [one.here for one in told if one.setting == "objective.tau_base"] for cell, told in replaced.items()}
     assert of == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
 

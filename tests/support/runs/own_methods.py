@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from harness.config.method_file import method_settings
+from harness.config.method_file import read_method_settings
 from harness.specs.own_method import MethodSource
 from harness.specs.pretraining import Pretrain
 from tests.support import CHECKOUT
@@ -16,5 +16,5 @@ EXAMPLE_METHODS = {name: CHECKOUT / "examples" / "methods" / f"{name}.py" for na
 
 def own_method_spec(path: Path, **how: Any) -> Pretrain:
     """Return a small pretraining with the method in a file; `how` is passed on to `pretrain`."""
-    told = {name.removeprefix("objective."): value for name, value in method_settings(path, path.name).items()}
+    told = {name.removeprefix("objective."): value for name, value in read_method_settings(path, path.name).items()}
     return pretrain({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)

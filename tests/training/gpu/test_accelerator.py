@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 import torch
 
-from harness.config.expand import expand
+from harness.config.expand import expand_table
 from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
@@ -183,7 +183,7 @@ def test_whole_updates_do_not_wait(accelerator: ModuleType, name: str, digits: D
 def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
     """Return a task that trains on scikit-learn's digits, which are kept in the memory of the device."""
     if name == "linear":
-        spec = expand("5b", "laptop", 1, "byol").members[0].evaluation
+        spec = expand_table("5b", "laptop", 1, "byol").members[0].evaluation
         assert isinstance(spec, Linear)
         return LinearEvaluation(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
     return pretraining_task(pretrain(BYOL) if name == "pretrain" else supervised(), digits, Ranks.join(8, 8, device))
