@@ -99,7 +99,7 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {
         "key": key,
-        "commit": ", ".join(dict.fromkeys(one.commit for one in record.code_versions)) if record else None,
+        "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.code_versions)) if record else None,
         "encoder": encoder,
         "width": width,
         "norm": norm,

@@ -140,7 +140,7 @@ def test_changed_input_gives_new_features(
         dataset = changed_images(digits)
     elif what == "list":
         dataset = changed_list(digits)
-        monkeypatch.setattr(Dataset, "indices", lambda _self, _split: np.arange(200))
+        monkeypatch.setattr(Dataset, "positions", lambda _self, _split: np.arange(200))
     elif what == "size":
         size = 17
     elif what == "split":

@@ -199,14 +199,14 @@ def test_features_that_are_not_finite_end_the_evaluation(digits: Dataset, tmp_pa
 
 def without(dataset: Dataset, split: str, label: int, monkeypatch: pytest.MonkeyPatch) -> Dataset:
     """Return the dataset without the images of one class in one split."""
-    indices = Dataset.indices
+    positions = Dataset.positions
 
     def fewer(self: Dataset, asked: str) -> np.ndarray:
-        found = indices(self, asked)
-        kept = Beton(self.beton(asked)).labels[found] != label
+        found = positions(self, asked)
+        kept = Beton(self.beton_path(asked)).labels[found] != label
         return found[kept] if asked == split else found
 
-    monkeypatch.setattr(Dataset, "indices", fewer)
+    monkeypatch.setattr(Dataset, "positions", fewer)
     return dataset
 
 

@@ -98,7 +98,7 @@ class Part:
         """Return an attribute of the whole dataset."""
         return getattr(self.whole, name)
 
-    def indices(self, split: str) -> np.ndarray:
+    def positions(self, split: str) -> np.ndarray:
         """Return the positions of the first images only."""
         return self.whole.positions(split)[: self.images]
 

@@ -222,7 +222,7 @@ def test_a_parquet_file_runs_no_code(folder: DatasetFolder, tmp_path: Path, monk
     kinds = kinds.append(pa.field("label", pa.int64(), metadata=notes))
     rows = pa.table({"image": [{"bytes": b"x", "path": "a"}], "label": [0]}, schema=kinds)
     pq.write_table(rows, folder.root / "train.parquet")
-    assert ParquetDataset(folder, {"train": "train.parquet"}).bytes(0) == b"x"
+    assert ParquetDataset(folder, {"train": "train.parquet"}).read_image(0) == b"x"
     assert not (tmp_path / "ran").exists()
 
 

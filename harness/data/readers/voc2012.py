@@ -1,7 +1,7 @@
 """Read PASCAL VOC 2012 (Everingham et al.) for segmentation, with the additional masks of the SBD.
 
 The Semantic Boundaries Dataset (SBD_FOLDER, Hariharan et al., 2011) provides masks for 11355 images of VOC. The 10582
-training images known as train_aug are the official train split and all images with SBD_FOLDER masks, without the
+training images known as train_aug are the official train split and all images with SBD masks, without the
 official validation split.
 """
 

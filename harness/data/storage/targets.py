@@ -36,7 +36,7 @@ def decode_labels(content: bytes) -> NDArray[np.int8]:
 
 
 def encode_boxes(boxes: NDArray[np.int32]) -> bytes:
-    """Encode the boxes of an image; each object is a row of six numbers (see NUMBERS_PER_BOX)."""
+    """Encode the boxes of an image; each object is a row of six numbers."""
     return boxes.reshape(-1, NUMBERS_PER_BOX).astype("<i4").tobytes()
 
 

@@ -63,7 +63,7 @@ def random_draws(view: View, batch: int, height: int, width: int) -> ViewParams:
 @pytest.mark.parametrize("name", ["brightness", "contrast", "saturation", "hue"])
 def test_colour_operations_equal_the_released_code(name: str, dtype: torch.dtype) -> None:
     """Check each colour operation against DeepMind's released code, which differs from torchvision."""
-    operation: Callable[..., Tensor] = getattr(augment, name)
+    operation: Callable[..., Tensor] = getattr(augment, f"adjust_{name}")
     found = operation(IMAGES.to(dtype), torch.from_numpy(VECTORS[f"param_{name}"]).to(dtype))
     assert found.dtype == dtype
     check(found, f"out_{name}")
@@ -111,7 +111,7 @@ def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: Vie
         one = x[i : i + 1]
         for number in d.order[i] if d.jitter[i] else ():
             name = ("brightness", "contrast", "saturation", "hue")[number]
-            one = getattr(augment, name)(one, torch.from_numpy(getattr(d, name)[i : i + 1]))
+            one = getattr(augment, f"adjust_{name}")(one, torch.from_numpy(getattr(d, name)[i : i + 1]))
         one = augment.to_grayscale(one) if d.grayscale[i] else one
         one = augment.gaussian_blur(one, torch.from_numpy(d.sigma[i : i + 1]), 5) if d.blur[i] else one
         one = augment.solarize(one) if d.solarize[i] else one

@@ -74,7 +74,7 @@ def draw_params(second_view: View) -> DrawViewParams:
 
 def threads() -> int:
     """Return the number of running FFCV threads."""
-    return sum(type(thread).__name__ == "Epoch" for thread in threading.enumerate())
+    return sum(type(thread).__name__ == "PrefetchThread" for thread in threading.enumerate())
 
 
 def joined(batches: list[Batch]) -> torch.Tensor:

@@ -75,7 +75,7 @@ def owner(monkeypatch: pytest.MonkeyPatch) -> Owner:
     made = Owner()
 
     monkeypatch.setitem(DATASETS, "made-up", FACTS)
-    reader = SimpleNamespace(TITLE="a made-up set", LAYOUT="images/*.jpg", WHERE="its owner", read=made.read)
+    reader = SimpleNamespace(TITLE="made up", LAYOUT="images/*.jpg", WHERE="its owner", read=lambda *_: made.read())
     monkeypatch.setitem(READERS, "made-up", reader)
     monkeypatch.setattr(prepare, "subset_percents", lambda _name: (50,))
     return made

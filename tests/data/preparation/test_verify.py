@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 from harness.cli import main
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.preparation.verify import verify_dataset
-from harness.data.storage.beton import FIELD_DTYPE, HEADER_DTYPE, SAMPLE_DTYPE, SAMPLES_OFFSET, Beton
+from harness.data.storage.beton import HEADER_DTYPE, SAMPLE_DTYPE, SAMPLES_OFFSET, Beton
 from harness.data.storage.manifest import MANIFEST_FILE, image_list_sha256, size_and_sha256
 
 NAME = "voc2012-stand-in"  # a dataset with segmentation masks
@@ -46,13 +47,16 @@ def overwrite(path: Path, offset: int, content: bytes) -> None:
         out.write(content)
 
 
-def confess(folder: Path) -> None:
-    """Make a damaged dataset pass all checks of checksums and hashes.
+def update_hashes(folder: Path) -> None:
+    """Make a damaged dataset pass the checks of its hashes.
 
-    Checksums are removed from the files, and the manifest gets the hashes and sizes of the damaged files.
+    The .beton files get the checksum of their changed labels, and the manifest gets the hashes and sizes of the files.
     """
     for file in folder.glob("*.beton"):
-        overwrite(file, HEADER_DTYPE.itemsize + FIELD_DTYPE.fields["arguments"][1], b"\0")
+        content = file.read_bytes()
+        header = np.frombuffer(content, HEADER_DTYPE, 1)[0]
+        samples = np.frombuffer(content, SAMPLE_DTYPE, int(header["samples"]), SAMPLES_OFFSET)
+        overwrite(file, int(header["table"]) - 4, zlib.crc32(samples.tobytes()).to_bytes(4, "little"))
     manifest = json.loads((folder / MANIFEST_FILE).read_text())
     manifest["files"] = {file: size_and_sha256(folder / file) for file in manifest["files"]}
     for title, stated in manifest["lists"].items():
@@ -149,7 +153,7 @@ def test_wrong_content_is_found_despite_matching_hashes(damage: Damage, words: s
     """Check that wrong content is found even if the manifest has matching hashes."""
     folder = directory / "pets-stand-in"
     damage(folder)
-    confess(folder)
+    update_hashes(folder)
     assert any(words in line for line in findings(directory, "pets-stand-in"))
 
 
@@ -159,7 +163,7 @@ def test_a_damaged_mask_is_found(directory: Path) -> None:
     content = (folder / "train.beton").read_bytes()
     mask = Beton(folder / "train.beton").target(3)
     overwrite(folder / "train.beton", content.index(mask) + 1, b"?")
-    confess(folder)
+    update_hashes(folder)
     assert len(findings(directory)) == 1
 
 
