@@ -41,7 +41,7 @@ from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample as StoredSample
 from harness.data.storage.beton import write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 
 ROOT = Path(__file__).resolve().parents[1]
 BATCH = 64
@@ -55,7 +55,7 @@ TJPF_RGB, TJFLAG_ACCURATEDCT = 0, 4096
 
 Views = Sequence[Any]  # a batch: the first views of all images, followed by their second views
 TABLE_6_VIEWS = tuple(
-    View(**{name: tuple(value) if isinstance(value, list) else value for name, value in column.items()})
+    ViewSpec(**{name: tuple(value) if isinstance(value, list) else value for name, value in column.items()})
     for column in yaml.safe_load((ROOT / "experiments" / "views" / "byol.yaml").read_text()).values()
 )
 
@@ -190,7 +190,7 @@ def decode_with_torchvision(file: Tensor) -> Tensor:
     return decode_jpeg(file, mode=ImageReadMode.RGB)
 
 
-def crop_and_flip(library: Any, view: View, **options: Any) -> list[Any]:
+def crop_and_flip(library: Any, view: ViewSpec, **options: Any) -> list[Any]:
     """Return the transforms that crop and flip, from version 1 or 2 of torchvision's transforms."""
     crop = library.RandomResizedCrop(
         SIZE, scale=view.crop_area, ratio=ASPECT_RATIO_RANGE, interpolation=InterpolationMode.BICUBIC, **options
@@ -198,7 +198,7 @@ def crop_and_flip(library: Any, view: View, **options: Any) -> list[Any]:
     return [crop, library.RandomHorizontalFlip(view.flip)]
 
 
-def table_6_transforms(library: Any, view: View, **options: Any) -> list[Any]:
+def table_6_transforms(library: Any, view: ViewSpec, **options: Any) -> list[Any]:
     """Return torchvision's operations for one of the two views in Table 6, with a blur of 23 x 23 pixels."""
     jitter = library.ColorJitter(view.brightness, view.contrast, view.saturation, view.hue)
     return [

@@ -24,7 +24,7 @@ from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
 from harness.planning.site import read_site
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_store import open_tracking_store
@@ -73,7 +73,7 @@ def records(number: int) -> Iterator[Record]:
 
 
 def _specs(expansion: ExpandedTable) -> dict[str, tuple[dict[str, object], str]]:
-    return {key: (plain(spec), spec.kind) for key, spec in expansion.runs().items()}
+    return {key: (to_json_value(spec), spec.kind) for key, spec in expansion.runs().items()}
 
 
 def _record(key: str, kind: str, spec: dict[str, object], metrics: tuple[str, ...]) -> Record:

@@ -42,7 +42,7 @@ from harness.data.augmentation.random_params import draw_view_params
 from harness.models import norm
 from harness.models.pass_cost import count_multiply_adds
 from harness.specs.base import Precision
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.gradient_exchange import _Exchange
@@ -70,14 +70,14 @@ PHASES = ("gradient exchange", "optimizer", "target network", "running statistic
 Turn = Callable[[], float]  # a function that executes an update several times and returns its mean time in milliseconds
 
 
-def declared(encoder: str, size: int, heads: tuple[int, int], batch: int, precision: Precision) -> Pretrain:
+def declared(encoder: str, size: int, heads: tuple[int, int], batch: int, precision: Precision) -> PretrainSpec:
     """Return the settings of BYOL's recipe with the given networks, image size, batch size and precision."""
     spec = pretrain(BYOL, update=batch, statistics=batch, precision=precision)
     model = replace(spec.model, encoder=encoder, projector=heads, predictor=heads)
     return replace(spec, model=model, data=replace(spec.data, image_size=size))
 
 
-def ours(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device, *, compiled: bool) -> dict[str, Step]:
+def ours(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device, *, compiled: bool) -> dict[str, Step]:
     """Return functions that execute the harness's whole update, and parts of it.
 
     The exchange of gradients is measured in a single process: the gradients are packed and unpacked, but there are no
@@ -110,7 +110,7 @@ def ours(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device, *, 
     }
 
 
-def augmentation(spec: Pretrain, device: torch.device) -> dict[str, Step]:
+def augmentation(spec: PretrainSpec, device: torch.device) -> dict[str, Step]:
     """Return two functions: one copies the crops of an update to the device, and the other augments them there."""
     batch, size = spec.schedule.update_batch, spec.data.image_size
     index, sides = torch.arange(batch).numpy(), {"height": size, "width": size}
@@ -159,7 +159,7 @@ def turn_of(step: Step, device: torch.device, least_s: float) -> Turn:
     return partial(milliseconds, step, device, least_s)
 
 
-def take_turns(name: str, spec: Pretrain, least_s: float, asked: Connection) -> None:
+def take_turns(name: str, spec: PretrainSpec, least_s: float, asked: Connection) -> None:
     """In a separate process, measure one of the other implementations whenever the main process requests it.
 
     The first message to the main process says whether the packages of this implementation are installed.
@@ -175,7 +175,7 @@ def take_turns(name: str, spec: Pretrain, least_s: float, asked: Connection) -> 
 
 
 @contextmanager
-def processes(spec: Pretrain, least_s: float) -> Iterator[dict[str, Turn]]:
+def processes(spec: PretrainSpec, least_s: float) -> Iterator[dict[str, Turn]]:
     """Start a process for each of the other implementations, and yield functions that measure them."""
     context, found = get_context("spawn"), dict[str, Connection]()
     started = []
@@ -215,7 +215,7 @@ def alone(device: torch.device) -> Iterator[None]:
         dist.destroy_process_group()
 
 
-def noise(spec: Pretrain, device: torch.device) -> tuple[Tensor, Tensor]:
+def noise(spec: PretrainSpec, device: torch.device) -> tuple[Tensor, Tensor]:
     """Return two views whose pixels are random noise."""
     shape = (spec.schedule.update_batch, 3, *2 * [spec.data.image_size])
     first, second = (torch.randn(shape, device=device).contiguous(memory_format=torch.channels_last) for _ in range(2))
@@ -237,7 +237,7 @@ def busy_ms(step: Step, device: torch.device, steps: int = 10) -> float:
     return busy / 1e3 / steps
 
 
-def predicted(spec: Pretrain, device: torch.device) -> dict[str, float | None]:
+def predicted(spec: PretrainSpec, device: torch.device) -> dict[str, float | None]:
     """Return the memory that an update needs, and the images/s that the device allows; None if unknown."""
     try:
         from harness.planning.cost_model import read_network_costs  # noqa: PLC0415
@@ -252,7 +252,7 @@ def predicted(spec: Pretrain, device: torch.device) -> dict[str, float | None]:
     }
 
 
-def roofline(spec: Pretrain, machine: Machine) -> float | None:
+def roofline(spec: PretrainSpec, machine: Machine) -> float | None:
     """Return the images/s that a device's peak speed and memory bandwidth allow; None if its peak speed is unknown.
 
     Each view passes forward and backward through the online network, and forward through the target network. A backward

@@ -45,7 +45,7 @@ from torch.utils.flop_counter import flop_registry
 from harness.config.expand import expand_table
 from harness.models.resnet import count_parameters
 from harness.planning.machines import Machine, find_machine
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer
@@ -274,7 +274,7 @@ class Reckoning(TorchDispatchMode):
         )
 
 
-def fake_state(spec: Pretrain, ranks: Ranks, mode: FakeTensorMode) -> State:
+def fake_state(spec: PretrainSpec, ranks: Ranks, mode: FakeTensorMode) -> State:
     """Return the state of a pretraining whose tensors have shapes but no data."""
     state = build_state(spec, torch.device("cpu"), ranks)
     for network in state.networks:
@@ -294,7 +294,7 @@ def leave_shapes(network: nn.Module, mode: FakeTensorMode) -> None:
             module._buffers[name] = None if buffer is None else mode.from_tensor(buffer)
 
 
-def reckon(spec: Pretrain, *, compiled: bool = True) -> tuple[list[Kernel], int]:
+def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], int]:
     """Return the kernels of one process in an update, and how often the processes exchange data during the update."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     plan, mode = Plan(spec, 1 << 20), FakeTensorMode(allow_non_fake_inputs=True)
@@ -364,7 +364,7 @@ def main() -> None:
     if chosen.gpus > 1:
         dist.init_process_group("fake", rank=0, world_size=chosen.gpus, store=FakeStore())
     spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).members[0].subject
-    assert isinstance(spec, Pretrain)
+    assert isinstance(spec, PretrainSpec)
     batch = chosen.images * chosen.gpus
     schedule = replace(spec.schedule, update_batch=batch, statistics_batch=batch)
     kernels, collectives = reckon(

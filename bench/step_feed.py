@@ -20,7 +20,7 @@ from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample, write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.prefetch import Prefetcher
@@ -47,7 +47,7 @@ def photographs(folder: Path, batch: int) -> Path:
     return beton
 
 
-def with_feed(spec: Pretrain, device: torch.device, compiled: bool) -> dict[str, float]:
+def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[str, float]:
     """Return the training speed on JPEGs in images/s, and how many ms an update waits for images."""
     batch, size = spec.schedule.update_batch, spec.data.image_size
     ranks = Ranks.join(batch, batch)

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.nn.parallel import DistributedDataParallel
 
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.precision import autocast_networks
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -52,7 +52,7 @@ class Online(nn.Module):
         return y
 
 
-def plain(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device) -> Step:
+def plain(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device) -> Step:
     """Return a function that makes one BYOL update with torch's own layers, SGD, mixed precision and DDP."""
     online = Online(spec.model.encoder, spec.model.projector).to(device)  # type: ignore[arg-type]
     target = copy.deepcopy(online.branch).requires_grad_(False)
@@ -79,7 +79,7 @@ def plain(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device) ->
     return step
 
 
-def lightly(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device) -> Step | None:
+def lightly(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device) -> Step | None:
     """Return a function that makes one BYOL update as in lightly's documentation, in torch's default memory layout.
 
     Return None if lightly is not installed.
@@ -119,7 +119,7 @@ def lightly(spec: Pretrain, views: tuple[Tensor, Tensor], device: torch.device) 
     return step
 
 
-OTHERS: dict[str, Callable[[Pretrain, tuple[Tensor, Tensor], torch.device], Step | None]] = {
+OTHERS: dict[str, Callable[[PretrainSpec, tuple[Tensor, Tensor], torch.device], Step | None]] = {
     "lightly": lightly,
     "plain torch, DDP": plain,
 }

@@ -22,8 +22,8 @@ from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
-from harness.specs.base import Subject, subject_of
-from harness.specs.pretraining import Pretrain
+from harness.specs.base import EncoderSpec, subject_key
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FINISHED_STATES
@@ -219,14 +219,14 @@ def load_encoder(
     runs, address = read_site().runs, address_with_seed(address, seed)
     key = resolve_run_key(address, profile, runs)
     try:
-        key = subject_of(read_spec(runs, key)) or key
-        spec, network = read_spec(runs, key, Subject), encoders.load_encoder(runs, key)
+        key = subject_key(read_spec(runs, key)) or key
+        spec, network = read_spec(runs, key, EncoderSpec), encoders.load_encoder(runs, key)
     except FileNotFoundError:
         record = runs.read(key)
         if record is not None and record.state == "diverged":
             raise ConfigError(f"{address} has no encoder, because its pretraining diverged") from None
         raise ConfigError(f"{address} has no encoder yet", _missing_run_remedy(address, profile)) from None
-    size = spec.data.image_size if image_size is None and isinstance(spec, Pretrain) else image_size
+    size = spec.data.image_size if image_size is None and isinstance(spec, PretrainSpec) else image_size
     if size is None:
         raise ConfigError(f"{address} was not pretrained here", "give the size of its images, such as image_size=224")
     return Encoder(network, size)

@@ -28,9 +28,9 @@ from harness.planning.cost_model import MachineSpeeds
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.specs.base import Spec
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -183,7 +183,7 @@ def write(runs: RunsFolder) -> Callable[..., Record]:
             key=run_key(spec),
             kind=spec.kind,
             state=state,
-            spec=plain(spec),
+            spec=to_json_value(spec),
             commit="test",
             started_unix_s=0.0,
             **{"environment": {}, **changes},
@@ -248,10 +248,10 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="session")
-def tiny() -> tuple[Pretrain, Linear]:
+def tiny() -> tuple[PretrainSpec, LinearSpec]:
     """Return a BYOL pretraining (20 updates) and its linear evaluation (17 updates), both with 64 images per update."""
     member = expand_table("5b", "laptop", seeds=1, cell="byol").members[0]
-    assert isinstance(member.subject, Pretrain)
+    assert isinstance(member.subject, PretrainSpec)
     shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
     subject = replace(member.subject, schedule=replace(member.subject.schedule, **shape))
     return subject, replace(member.evaluation, subject=run_key(subject), epochs=1, batch=64)

@@ -23,9 +23,9 @@ from harness.core.errors import ConfigError
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.evaluation.feature_cache import FeatureStore
+from harness.evaluation.feature_cache import FeatureCache
 from harness.execution import encoders
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
@@ -91,7 +91,7 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
     prepare_dataset("flowers-stand-in", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-stand-in", tmp_path)
     network = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER)
-    store = FeatureStore(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
+    store = FeatureCache(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
     store.keep("valid")
     beton = Beton(flowers.beton_path("valid"))
     photos = [Image.open(io.BytesIO(beton.image(int(position)).tobytes())) for position in flowers.positions("valid")]
@@ -156,7 +156,7 @@ def finish_runs(home: Path, names: Sequence[str], profile: str) -> int:
         tau = member.pretraining.objective.tau_base if member.pretraining else 0.0
         selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
         for key, spec in member.specs.items():
-            runs.write(replace(known, key=key, kind=spec.kind, spec=plain(spec), selection=selection))
+            runs.write(replace(known, key=key, kind=spec.kind, spec=to_json_value(spec), selection=selection))
     return 0
 
 

@@ -15,7 +15,7 @@ import pytest
 from harness.cli import VERBS, main, parse_arguments
 from harness.config.expand import expand_table
 from harness.config.table_file import table_ids
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations, python_path
@@ -213,7 +213,7 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
         key=member.subject_key,
         kind="pretrain",
         state="done",
-        spec=plain(member.subject),
+        spec=to_json_value(member.subject),
         commit="",
         environment={},
         started_unix_s=1.0,

@@ -10,12 +10,12 @@ from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE
-from harness.specs.datasets import STAND_IN
+from harness.specs.datasets import STAND_IN_SUFFIX
 
 
 def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
-    ending = STAND_IN if read_profile(profile)[0].stand_ins else ""
+    ending = STAND_IN_SUFFIX if read_profile(profile)[0].stand_ins else ""
     return {name: name + ending for name in COUNTED_DATASETS} if IMAGE_COUNT_TABLE in tables else {}
 
 
@@ -44,7 +44,7 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
             table, _, cell = name.removeprefix("table").partition(":")
             known = commands.get((table, cell), ())
             commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
-    return PreparedDatasets(counts, any(name.endswith(STAND_IN) for name in counted.values()), commands)
+    return PreparedDatasets(counts, any(name.endswith(STAND_IN_SUFFIX) for name in counted.values()), commands)
 
 
 def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:

@@ -24,7 +24,7 @@ from harness.planning.progress import run_title
 from harness.planning.site import Site, read_site
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, wall_hours
 from harness.planning.workers import check_no_bfloat16, choose_worker_counts, fewest_gpus, runs_needing_recomputation
-from harness.specs.costs import Form
+from harness.specs.costs import WorkloadShape
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -218,7 +218,7 @@ def _count_finished(runs: Sequence[PlannedRun]) -> int:
     return sum(run.finished for run in runs)
 
 
-def _expected_speeds(plan: Plan) -> dict[Form, Speed]:
+def _expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
     """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
     return {form: plan.speeds.speed(form) for form in sorted({run.cost.form for run in plan.missing})}
 

@@ -19,7 +19,7 @@ from harness.commands.selection import expand_tables, filter_cells, parse_table_
 from harness.config.expanded_table import ExpandedTable
 from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
-from harness.execution.context import KILLED
+from harness.execution.context import KILLED_FILE
 from harness.planning.gpus import ClusterGpus
 from harness.planning.machines import find_machine_name
 from harness.planning.plan import Plan, PlannedRun
@@ -105,7 +105,7 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
     plan = plan_runs(short, profile, site, measured=False)
     for key in plan.keys():  # noqa: SIM118  # a plan is not a mapping
         shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
-    for file in (*site.home.glob("mlflow.db*"), site.home / KILLED):
+    for file in (*site.home.glob("mlflow.db*"), site.home / KILLED_FILE):
         file.unlink(missing_ok=True)
     for key, subject in plan.subjects.items():
         encoder = real.attempt_folder(key) / "encoder.safetensors"

@@ -42,7 +42,7 @@ from harness.scheduling.search_algorithms import (
     next_combinations,
     read_accuracies,
 )
-from harness.specs.base import subject_of
+from harness.specs.base import subject_key
 from harness.specs.datasets import DATASETS
 
 
@@ -247,7 +247,7 @@ def _gpu_hours(expansion: ExpandedTable, profile: str) -> float:
     """Return the cost of all runs of a search; of a training that was stopped, only the cost of its updates so far."""
     hours, stopped = 0.0, expansion.stopped
     for run in plan_runs([replace(expansion, stopped={})], profile, read_site()).runs:
-        trained = run.key if run.spec.pretrains else subject_of(run.spec)
+        trained = run.key if run.spec.pretrains else subject_key(run.spec)
         done = stopped.get(trained or "")
         share = 1.0 if done is None else done / run.spec.updates if run.spec.pretrains else 0.0
         hours += share * run.cost.device_hours

@@ -24,4 +24,4 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
     """Execute the run in this process and print its results."""
     from harness.execution import standalone  # noqa: PLC0415  # imports torch, for which `--help` should not wait
 
-    return standalone.train(spec, device, threads, home, data)
+    return standalone.train_spec_file(spec, device, threads, home, data)

@@ -17,20 +17,20 @@ from harness.config.views import inline_evaluation_view, inline_pretraining_view
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.specs.base import Declaration
-from harness.specs.imported import Imported
+from harness.specs.base import EvaluationConfig
+from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.kinds import EVALUATION_CONFIGS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
-from harness.specs.run_key import by_dotted_name, plain
-from harness.specs.untrained import RandomEncoder
+from harness.specs.run_key import flatten_settings, to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 
 # the settings that can name a file in experiments/views
 _VIEW_SETTINGS = ("data.views", "data.view")
 _PLACEHOLDERS: dict[str, Any] = {"seed": 0, "subject": ""}
 
 # an evaluation that does not name its encoder yet, and the settings that the profile replaced
-_ScaledEvaluation = tuple[Declaration, tuple[ReplacedSetting, ...]]
+_ScaledEvaluation = tuple[EvaluationConfig, tuple[ReplacedSetting, ...]]
 S = TypeVar("S")
 
 
@@ -66,13 +66,13 @@ class ExpansionContext:
 
 def build_encoder_spec(
     cell: DeclaredCell, source: ExpansionContext
-) -> tuple[Pretrain | RandomEncoder, tuple[ReplacedSetting, ...]]:
+) -> tuple[PretrainSpec | UntrainedEncoderSpec, tuple[ReplacedSetting, ...]]:
     """Return the spec (with seed 0) of the encoder that a cell evaluates, and the settings replaced by the profile."""
     paper, spec, tuned = _build_pretraining(cell, source)
     if not cell.untrained:
         return spec, _replaced_settings(paper, spec, tuned)
     theirs, ours = (
-        RandomEncoder(kind="random", encoder=model.encoder, width=model.width, norm=model.norm, seed=0)
+        UntrainedEncoderSpec(kind="random", encoder=model.encoder, width=model.width, norm=model.norm, seed=0)
         for model in (paper.model, spec.model)
     )
     return ours, _replaced_settings(theirs, ours, tuned)
@@ -87,7 +87,7 @@ def _replaced_settings(
     """
     if paper == here:
         return ()
-    theirs, ours = (dict(by_dotted_name(plain(spec), of)) for spec in (paper, here))
+    theirs, ours = (dict(flatten_settings(to_json_value(spec), of)) for spec in (paper, here))
     names = dict.fromkeys(name for name in (*theirs, *ours) if name != f"{of}precision")
     pairs = ((name, theirs.get(name), ours.get(name)) for name in names)
     return tuple(
@@ -95,15 +95,15 @@ def _replaced_settings(
     )
 
 
-def read_imported_encoder(cell: DeclaredCell) -> Imported:
+def read_imported_encoder(cell: DeclaredCell) -> ImportedEncoderSpec:
     """Return the imported encoder that a file in experiments/imported describes."""
     assert cell.imported is not None, "the cell has no imported encoder"
     layers = LayeredConfig(read_experiment_file("imported", cell.imported, cell.recipe_where), drop=("source",))
     layers.add("kind", "imported")
-    return layers.build(Imported, lambda _spec: None)
+    return layers.build(ImportedEncoderSpec, lambda _spec: None)
 
 
-def _build_pretraining(cell: DeclaredCell, source: ExpansionContext) -> tuple[Pretrain, Pretrain, set[str]]:
+def _build_pretraining(cell: DeclaredCell, source: ExpansionContext) -> tuple[PretrainSpec, PretrainSpec, set[str]]:
     """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale.
 
     Also return the names of the settings that the profile converts by a special rule because of the cell's changes.
@@ -111,13 +111,13 @@ def _build_pretraining(cell: DeclaredCell, source: ExpansionContext) -> tuple[Pr
     if cell.recipe not in source.recipes:
         recipe = read_experiment_file("recipes", cell.recipe, cell.recipe_where)
         source.recipes[cell.recipe] = with_defaults(
-            inline_pretraining_views(LayeredConfig(recipe, drop=("expected", "about"))), Pretrain
+            inline_pretraining_views(LayeredConfig(recipe, drop=("expected", "about"))), PretrainSpec
         )
     # this seed is only a placeholder, which the seeds of the table replace later
     added = {"kind": "pretrain", "seed": 0}
 
-    def build(layers: LayeredConfig) -> Pretrain:
-        return with_derived_settings(layers, added).build(Pretrain, check_pretrain).canonical()
+    def build(layers: LayeredConfig) -> PretrainSpec:
+        return with_derived_settings(layers, added).build(PretrainSpec, check_pretrain).canonical()
 
     return _apply_changes_and_profile(
         source.recipes[cell.recipe], cell.changes, inline_pretraining_views, build, source, ("pretrain", cell.recipe)
@@ -193,7 +193,7 @@ def _build_evaluation_uncached(cell: DeclaredCell, source: ExpansionContext) -> 
     names = {one.name for one in fields(form)}  # type: ignore[arg-type]  # a dataclass
     added = {name: value for name, value in _PLACEHOLDERS.items() if name in names}
 
-    def build(layers: LayeredConfig) -> Declaration:
+    def build(layers: LayeredConfig) -> EvaluationConfig:
         return with_derived_settings(layers, added).build(form, form.check).canonical()
 
     own = with_defaults(own, form)

@@ -11,7 +11,7 @@ from harness.config.layered_config import LayeredConfig
 from harness.config.site_settings import data_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.specs.datasets import DATASETS, find_own
+from harness.specs.datasets import DATASETS, register_own_datasets
 
 
 def with_defaults(layers: LayeredConfig, cls: type) -> LayeredConfig:
@@ -45,7 +45,7 @@ def with_derived_settings(layers: LayeredConfig, added: Mapping[str, Any]) -> La
     if layers.has("data.dataset"):  # if no dataset is named, the later check of all settings reports this
         name = layers.get("data.dataset")
         if isinstance(name, str) and name not in DATASETS:
-            find_own(data_folder())
+            register_own_datasets(data_folder())
         if not isinstance(name, str) or name not in DATASETS:
             problem = unknown_name_message(name, DATASETS, "dataset")
             raise ConfigError(f"{layers.where('data.dataset')}: data.dataset: {problem}")

@@ -16,7 +16,7 @@ from harness.config.table_file import TableFile
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.specs.base import Run, Subject
+from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.run_key import run_key
 
 NO_EVALUATION = "none"
@@ -92,8 +92,8 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], source: ExpansionCont
     for seed in seeds[: cell.seeds]:
         subject = first.seeded(0 if of_evaluation else seed)
         key = run_key(subject)
-        own: Run
-        candidates: tuple[Run, ...] = ()
+        own: RunSpec
+        candidates: tuple[RunSpec, ...] = ()
         if evaluation is None:
             own = _training_as_evaluation(subject, cell)
         else:
@@ -112,9 +112,9 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], source: ExpansionCont
         )
 
 
-def _training_as_evaluation(subject: Subject, cell: DeclaredCell) -> Run:
+def _training_as_evaluation(subject: EncoderSpec, cell: DeclaredCell) -> RunSpec:
     """Return the training run of a cell with `evaluation: none`; raise ConfigError if the cell needs an evaluation."""
-    if not isinstance(subject, Run) or cell.evaluation:
+    if not isinstance(subject, RunSpec) or cell.evaluation:
         problem = "has no settings" if cell.evaluation else "requires a trained encoder; name an evaluation"
         raise ConfigError(f"{cell.evaluate_where}: cell '{cell.name}': evaluation '{NO_EVALUATION}' {problem}")
     return subject

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from harness.config.table_file import EVALUATION_PREFIX
-from harness.specs.base import Declaration, Run, Spec, Subject
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import by_dotted_name, plain
+from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import flatten_settings, to_json_value
 
 
 @dataclass(frozen=True)
@@ -43,13 +43,13 @@ class CellReplicate:
     table: str
     cell: str
     seed: int
-    subject: Subject
+    subject: EncoderSpec
     subject_key: str
-    evaluation: Run
+    evaluation: RunSpec
     evaluation_key: str
-    declared: Declaration | None
+    declared: EvaluationConfig | None
     replaced: tuple[ReplacedSetting, ...]
-    candidates: tuple[Run, ...] = ()
+    candidates: tuple[RunSpec, ...] = ()
 
     @property
     def at_paper_scale(self) -> bool:
@@ -57,15 +57,15 @@ class CellReplicate:
         return not self.replaced
 
     @property
-    def pretraining(self) -> Pretrain | None:
+    def pretraining(self) -> PretrainSpec | None:
         """Return the training of the encoder that is evaluated; None if the encoder is untrained or imported."""
-        return self.subject if isinstance(self.subject, Pretrain) else None
+        return self.subject if isinstance(self.subject, PretrainSpec) else None
 
     @property
     def settings(self) -> dict[str, Any]:
         """Return all settings of the encoder and of its evaluation, by dotted name."""
-        of_evaluation = by_dotted_name(plain(self.declared) or {}, EVALUATION_PREFIX)
-        return {**dict(by_dotted_name(plain(self.subject))), **dict(of_evaluation)}
+        of_evaluation = flatten_settings(to_json_value(self.declared) or {}, EVALUATION_PREFIX)
+        return {**dict(flatten_settings(to_json_value(self.subject))), **dict(of_evaluation)}
 
     @property
     def condition(self) -> tuple[Spec, ...]:
@@ -116,7 +116,7 @@ class ExpandedTable:
         """Return the name by which commands address the table, such as `table5b`, or the name of the sweep."""
         return self.table if self.own else f"table{self.table}"
 
-    def runs(self) -> dict[str, Run]:
+    def runs(self) -> dict[str, RunSpec]:
         """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
 
         Each run comes after the runs on which it depends. The best of several candidates is chosen before those of the
@@ -127,14 +127,14 @@ class ExpandedTable:
         """
         needed = (member for member in self.members if member.subject_key not in self.stopped)
         specs = {key: spec for member in needed for key, spec in member.specs.items()}
-        runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, Run)]
+        runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
         return dict(sorted(runs, key=lambda run: not run[1].pretrains))
 
-    def subjects(self) -> dict[str, Subject]:
+    def subjects(self) -> dict[str, EncoderSpec]:
         return {member.subject_key: member.subject for member in self.members}
 
 
-def describe_training(trained: Sequence[Pretrain], members: Sequence[CellReplicate]) -> str:
+def describe_training(trained: Sequence[PretrainSpec], members: Sequence[CellReplicate]) -> str:
     """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
     epochs = sorted({subject.schedule.epochs for subject in trained})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
-from harness.specs.own_method import SETTINGS
+from harness.specs.own_method import METHOD_SETTINGS_KEY
 
 T = TypeVar("T")
 
@@ -57,7 +57,7 @@ class LayeredConfig:
         target: Any = self._data
         for name in key.split("."):
             target = _child(target, name, key, where)
-        if key.startswith(f"{SETTINGS}."):  # the type of a method's setting is the type of its default
+        if key.startswith(f"{METHOD_SETTINGS_KEY}."):  # the type of a method's setting is the type of its default
             try:
                 value = from_dict(type(target), value, key)
             except StructureError as error:

@@ -16,7 +16,7 @@ from typing import Any, Literal
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
-from harness.specs.own_method import SETTINGS, Range, limits
+from harness.specs.own_method import METHOD_SETTINGS_KEY, Range, range_limits
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
 # arguments have another meaning, increase it here and in harness.specs.own_method.MethodSource.
@@ -84,7 +84,7 @@ def read_method_settings(path: Path, shown: str) -> dict[str, Any]:
     return {
         "objective.name": "own",
         "objective.method": {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256, **ranges},
-        SETTINGS: settings,
+        METHOD_SETTINGS_KEY: settings,
         "objective.predictor": needs.predictor,
         "objective.target": needs.target,
         # the settings of the built-in losses get the values that have no effect
@@ -196,7 +196,7 @@ def _check_ranges(function: ast.FunctionDef, needs: _DecoratorArguments, setting
         if name not in numbers:
             raise _MethodFileError(function, f"bounds: {unknown_name_message(name, numbers, 'numeric setting')}")
     for allowed in (needs.loss_range, *bounds.values()):
-        low, high = limits(allowed)
+        low, high = range_limits(allowed)
         if low > high or math.inf in allowed or -math.inf in allowed:
             raise _MethodFileError(function, f"{allowed} must be (lowest, highest), with None for no limit")
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import Any
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable, ReplacedSetting
-from harness.specs.base import Run, Spec, Subject, changed
-from harness.specs.run_key import by_dotted_name, plain, run_key
+from harness.specs.base import EncoderSpec, RunSpec, Spec, replace_settings
+from harness.specs.run_key import flatten_settings, run_key, to_json_value
 
 # this note is shown below tables that were made from a rehearsal
 _REHEARSAL_NOTE = (ReplacedSetting("rehearsal", None, "a few updates on a part of the images"),)
@@ -22,8 +22,8 @@ _IDENTITY_SETTINGS = ("seed", "subject", "candidates")
 
 def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
     """Return the same tables, in which every run is replaced by a short run that stands for it."""
-    subjects: dict[str, Subject] = {}
-    evaluations: dict[str, tuple[Run, tuple[Run, ...]]] = {}
+    subjects: dict[str, EncoderSpec] = {}
+    evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
     def twin(member: CellReplicate) -> CellReplicate:
         subject = subjects.setdefault(_rehearsal_signature(member.subject), member.subject.shortened())
@@ -63,7 +63,7 @@ def _rehearsal_signature(spec: Spec) -> str:
     The text contains the settings of the run, except its length, its seed and the keys of other runs. Of a
     floating-point setting, the text says only whether its value is 0.
     """
-    told = by_dotted_name(plain(spec))
+    told = flatten_settings(to_json_value(spec))
     return json.dumps(
         [
             (name, _reduce_floats(value))
@@ -79,12 +79,14 @@ def _reduce_floats(value: Any) -> Any:
     return value != 0 if isinstance(value, float) else value
 
 
-def _short_evaluation(evaluation: Run, candidates: Sequence[Run], subject: str) -> tuple[Run, tuple[Run, ...]]:
+def _short_evaluation(
+    evaluation: RunSpec, candidates: Sequence[RunSpec], subject: str
+) -> tuple[RunSpec, tuple[RunSpec, ...]]:
     """Shorten an evaluation of the encoder `subject`.
 
     An evaluation that chooses the best of several candidates keeps only the first and the last candidate.
     """
-    short = changed(evaluation.shortened(), subject=subject)
+    short = replace_settings(evaluation.shortened(), subject=subject)
     ends = dict.fromkeys((candidates[0], candidates[-1])) if candidates else ()
-    tried = tuple(changed(one.shortened(), subject=subject) for one in ends)
-    return (changed(short, candidates=tuple(map(run_key, tried))) if tried else short), tried
+    tried = tuple(replace_settings(one.shortened(), subject=subject) for one in ends)
+    return (replace_settings(short, candidates=tuple(map(run_key, tried))) if tried else short), tried

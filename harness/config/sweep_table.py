@@ -15,7 +15,7 @@ from harness.config.sweep_file import SweepFile, is_method_file, read_sweep, swe
 from harness.config.table_file import EVALUATION_PREFIX, CellEntry, TableFile, read_table_file, table_ids
 from harness.config.yaml_document import YamlDocument
 from harness.core.paths import display_path
-from harness.specs.own_method import SETTINGS
+from harness.specs.own_method import METHOD_SETTINGS_KEY
 
 _NUMBER = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(log|linear):{_NUMBER}:{_NUMBER}:(\d{{1,4}})")
@@ -42,7 +42,7 @@ def sweep_to_table(sweep: SweepFile, document: YamlDocument) -> tuple[TableFile,
         recipe=sweep.recipe,
         seeds=tuple(range(sweep.first_seed, sweep.first_seed + sweep.seeds)),
         evaluate=sweep.evaluate,
-        set={**data, **{name: value for name, value in sweep.set.items() if not name.startswith(SETTINGS)}},
+        set={**data, **{name: value for name, value in sweep.set.items() if not name.startswith(METHOD_SETTINGS_KEY)}},
         cells=(*_swept_cells(sweep, document), *_comparison_cells(sweep, document)),
         values=sweep.values,
     )
@@ -58,7 +58,7 @@ def _own_method_settings(sweep: SweepFile, document: YamlDocument) -> dict[str, 
         for setting in (*sweep.grid, *sweep.paired, *sweep.set):
             if setting in settings:
                 raise document.error(setting, f"follows from {display_path(path)}, and cannot be set here")
-    return settings | {name: value for name, value in sweep.set.items() if name.startswith(SETTINGS)}
+    return settings | {name: value for name, value in sweep.set.items() if name.startswith(METHOD_SETTINGS_KEY)}
 
 
 def _comparison_cells(sweep: SweepFile, document: YamlDocument) -> Iterator[CellEntry]:

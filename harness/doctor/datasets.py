@@ -11,7 +11,7 @@ from harness.data.storage.dataset_names import is_generated
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.specs.datasets import STAND_IN
+from harness.specs.datasets import STAND_IN_SUFFIX
 
 
 def check_datasets(plan: Plan, counted: Iterable[str], site: Site) -> Iterator[CheckResult]:
@@ -37,6 +37,8 @@ def _describe_dataset(name: str, plan: Plan, site: Site) -> str:
     manifest = open_dataset(name, site.data).manifest
     lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
     require_image_lists({(name, split) for split in lists}, site.data)
-    kind = "stand-in" if name.endswith(STAND_IN) else f"from {manifest.source}" if manifest.source else "built in"
+    kind = (
+        "stand-in" if name.endswith(STAND_IN_SUFFIX) else f"from {manifest.source}" if manifest.source else "built in"
+    )
     images = ", ".join(f"{count} {split}" for split, count in manifest.counts.items())
     return f"{images} images, {kind}"

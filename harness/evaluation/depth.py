@@ -13,11 +13,11 @@ from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, De
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.depth_errors import DepthTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, take
+from harness.evaluation.selection import EvaluationResult, score_only_candidate
 from harness.models import norm
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
-from harness.specs.depth import Depth
+from harness.specs.depth import DepthSpec
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
@@ -25,7 +25,7 @@ from harness.training.finetune_task import FinetuneTask
 from harness.training.step import descend
 from harness.training.supervised import descended
 
-PAPERS_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
+RESNET50_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
 SCORE_BATCH = 16
 
 
@@ -38,14 +38,14 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
 
     name = "depth"
 
-    def __init__(self, spec: Depth, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(self, spec: DepthSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.ranks, self.total = spec, ranks, spec.steps
         self._dataset, self._device = dataset, ranks.device
         drawn = (spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed)
         frame = DepthTrainTransform(spec.frame, spec.crop, *drawn)
         self._feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, DepthBatch.stack, ranks)
         torch.manual_seed(spec.seed)
-        network = DepthNetwork(encoder, filters(encoder))
+        network = DepthNetwork(encoder, decoder_filters(encoder))
         network.to(self._device).train()
         norm.set_process_group(network, ranks.group)
         decoder = nn.ModuleList([network.head, network.prediction])
@@ -72,9 +72,9 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
         self._first.look()
         return descended(self._last, self, self.updates, self.ranks)
 
-    def score(self, seal: Seal) -> Scores:
+    def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
-        return take(self.spec.evaluation, "pct_1.25", self._tested, seal, self.ranks)
+        return score_only_candidate(self.spec.evaluation, "pct_1.25", self._tested, seal, self.ranks)
 
     def _images(self, batch: DepthBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
@@ -100,9 +100,9 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
         return tally.results()
 
 
-def filters(encoder: ResNet) -> tuple[int, ...]:
+def decoder_filters(encoder: ResNet) -> tuple[int, ...]:
     """Return the number of filters in each up-projection, which is proportional to the encoder's number of features."""
-    return tuple(number * encoder.features // PAPERS_FEATURES for number in UP_PROJECTION_FILTERS)
+    return tuple(number * encoder.features // RESNET50_FEATURES for number in UP_PROJECTION_FILTERS)
 
 
 HUBER_THRESHOLD_FRACTION = 0.2  # errors above this fraction of the largest error in the batch are squared

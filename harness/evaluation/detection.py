@@ -14,12 +14,12 @@ from harness.core.devices import copy_arrays_to_device
 from harness.data.loading.dense_loader import DenseLoader, draw_uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.metrics.detection_ap import BoxTally
+from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, take
+from harness.evaluation.selection import EvaluationResult, score_only_candidate
 from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
-from harness.specs.detection import Detection
+from harness.specs.detection import DetectionSpec
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
@@ -40,7 +40,7 @@ class DrawIndex(IntEnum):
     SAMPLES = 1  # the seed of torch's random numbers, which select anchors and regions for training
 
 
-class Example(NamedTuple):
+class DetectionExample(NamedTuple):
     """A training image (H, W, 3) in uint8, its objects (n, BOX), and the random values drawn for it."""
 
     number: int
@@ -62,13 +62,13 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
 
     name = "detection"
 
-    def __init__(self, spec: Detection, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(self, spec: DetectionSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         assert ranks.plan.statistics_batch == 1, "images must not share batch statistics"
         # images differ in size, and cuDNN would search for the fastest algorithm again for each new size
         torch.backends.cudnn.benchmark = False
         self.spec, self.device, self.ranks, self.total = spec, ranks.device, ranks, spec.steps
         self._dataset = dataset
-        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, moved, ranks)
+        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, examples_to_device, ranks)
         torch.manual_seed(spec.seed)
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
         network.to(self.device, torch.get_default_dtype()).train()
@@ -81,10 +81,10 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         rising = min(1.0, step / spec.warmup_steps) if spec.warmup_steps else 1.0
         return rising * step_decay(step, self.total, spec.learning_rate, spec.drops)
 
-    def feed(self, first: int) -> Iterator[list[Example]]:
+    def feed(self, first: int) -> Iterator[list[DetectionExample]]:
         return self._feed.batches(first, self.total)
 
-    def update(self, step: int, batch: list[Example]) -> None:
+    def update(self, step: int, batch: list[DetectionExample]) -> None:
         seen = []
 
         def losses() -> Iterator[Tensor]:
@@ -106,17 +106,17 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         numbers = descended(self._last.sum(), self, self.updates, self.ranks)
         return numbers | dict(zip(LOSSES, self.ranks.average(self._last).tolist(), strict=True))
 
-    def score(self, seal: Seal) -> Scores:
+    def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
-        return take(self.spec.evaluation, "ap50", self._tested, seal, self.ranks)
+        return score_only_candidate(self.spec.evaluation, "ap50", self._tested, seal, self.ranks)
 
-    def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> Example:
+    def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
         drawn = draw_uniforms(self.spec.seed, epoch, number, len(DrawIndex))
         edge = longest_edge(float(drawn[DrawIndex.EDGE]), self.spec.edges)
         seed = int(drawn[DrawIndex.SAMPLES] * 2**53)  # keep all 53 bits of the random number
-        return Example(number, pixels, torch.from_numpy(decode_boxes(target)), edge, seed)
+        return DetectionExample(number, pixels, torch.from_numpy(decode_boxes(target)), edge, seed)
 
-    def _losses(self, example: Example) -> Tensor:
+    def _losses(self, example: DetectionExample) -> Tensor:
         """Return the four losses of one image, in the order of LOSSES."""
         torch.manual_seed(example.seed)
         boxes, classes = example.objects[:, :4], example.objects[:, 4]
@@ -133,7 +133,7 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         """Return the metrics on the test split; each process works on a part of the images."""
         plan, network = self.ranks.plan, self.network.eval()
         scenes = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
-        tally = BoxTally(len(scenes), MAX_DETECTIONS, self._dataset.classes, self.device)
+        tally = DetectionTally(len(scenes), MAX_DETECTIONS, self._dataset.classes, self.device)
         order = np.arange(plan.rank, len(scenes), plan.world)
         try:
             batches = scenes.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))
@@ -147,7 +147,7 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         return tally.results()
 
 
-def moved(examples: list[Example], device: torch.device) -> list[Example]:
+def examples_to_device(examples: list[DetectionExample], device: torch.device) -> list[DetectionExample]:
     """Copy images and objects to a device; each image is copied separately, because images differ in size."""
     on = [
         copy_arrays_to_device({"pixels": one.pixels.numpy(), "objects": one.objects.numpy()}, device)

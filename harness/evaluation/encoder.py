@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import largest_square_params
-from harness.evaluation.feature_cache import BATCH, in_float32
+from harness.evaluation.feature_cache import FEATURE_BATCH, float32_inference
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
@@ -44,13 +44,13 @@ class Encoder(nn.Module):
         """Return the features (N, features) of one image or several images, computed in batches without gradients."""
         several = [images] if isinstance(images, Image) else images
         device = next(self.parameters()).device
-        batches = (several[start : start + BATCH] for start in range(0, len(several), BATCH))
-        with in_float32():
+        batches = (several[start : start + FEATURE_BATCH] for start in range(0, len(several), FEATURE_BATCH))
+        with float32_inference():
             return torch.cat([self(self.preprocess(batch).to(device)) for batch in batches])
 
     def preprocess(self, images: Images) -> Tensor:
         """Cut the largest central square out of each image, resize it, and normalise its colours."""
-        return torch.cat([self._view(pixels) for pixels in _pixels(images)])
+        return torch.cat([self._view(pixels) for pixels in _to_uint8_batches(images)])
 
     def _view(self, pixels: Tensor) -> Tensor:
         """Preprocess images of the same size, given as uint8 (N, H, W, 3)."""
@@ -59,7 +59,7 @@ class Encoder(nn.Module):
         return augment.make_views(crop_and_resize(pixels, whole, self.image_size), whole, IMAGENET_MEAN, IMAGENET_STD)
 
 
-def _pixels(images: Images) -> list[Tensor]:
+def _to_uint8_batches(images: Images) -> list[Tensor]:
     """Return images as uint8 tensors (N, H, W, 3); PIL images may differ in size, so each gets its own tensor."""
     if isinstance(images, Sequence):
         return [torch.from_numpy(np.array(image.convert("RGB")))[None] for image in images]

@@ -25,11 +25,13 @@ from harness.models.tensor_files import tensors_sha256
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged
 
-PREPROCESSING = 1  # version of the image preprocessing; increase it whenever a change of the code changes features
-BATCH = 256
+PREPROCESSING_VERSION = (
+    1  # version of the image preprocessing; increase it whenever a change of the code changes features
+)
+FEATURE_BATCH = 256
 
 
-class NotFiniteError(Diverged):
+class NonFiniteFeaturesError(Diverged):
     """Raised if an encoder computes features that are not finite; the encoder then counts as diverged."""
 
     def __init__(self, path: Path, images: int) -> None:
@@ -38,7 +40,7 @@ class NotFiniteError(Diverged):
 
 
 @dataclass(frozen=True)
-class Features:
+class LabelledFeatures:
     """The features of a split's images, in the order of the split.
 
     Attributes:
@@ -50,12 +52,12 @@ class Features:
     values: Tensor
     labels: Tensor
 
-    def joined(self, other: Features) -> Features:
+    def joined(self, other: LabelledFeatures) -> LabelledFeatures:
         """Return the features of these images, followed by the features in `other`."""
-        return Features(torch.cat([self.values, other.values]), torch.cat([self.labels, other.labels]))
+        return LabelledFeatures(torch.cat([self.values, other.values]), torch.cat([self.labels, other.labels]))
 
 
-class FeatureStore:
+class FeatureCache:
     """The features that one encoder computes for one dataset, cached in `folder` with a file for each split.
 
     Features are computed from the centre of each image, with the encoder in eval mode. The name of a file contains a
@@ -78,7 +80,7 @@ class FeatureStore:
         self._folder, self._size, self._ranks, self._note = folder, image_size, ranks, note
         self._encoder_sha256 = tensors_sha256(encoder.state_dict())
         self._encoder = encoder.to(self.device).eval().requires_grad_(False)
-        self._held: dict[str, Features] = {}
+        self._held: dict[str, LabelledFeatures] = {}
 
     def keep(self, split: str) -> None:
         """Make sure that the features of a split are on disk and in the memory of the first process.
@@ -94,9 +96,9 @@ class FeatureStore:
                 raise OSError(f"{self._path(split)} cannot be read just after it was written; check the disk")
         broken = broadcast_from_rank0(lambda: int((~torch.isfinite(self.read(split).values)).any(1).sum()))
         if broken:
-            raise NotFiniteError(self._path(split), broken)
+            raise NonFiniteFeaturesError(self._path(split), broken)
 
-    def read(self, split: str) -> Features:
+    def read(self, split: str) -> LabelledFeatures:
         """Return the features of a split, which `keep` has loaded into the memory of the first process."""
         return self._held[split]
 
@@ -104,7 +106,7 @@ class FeatureStore:
         """Load the features of a split from the disk; return whether there was a valid file."""
         kept = self._kept(split)
         if kept is not None:
-            self._held[split] = Features(kept.values.to(self.device), kept.labels.to(self.device))
+            self._held[split] = LabelledFeatures(kept.values.to(self.device), kept.labels.to(self.device))
         return kept is not None
 
     def _facts(self, split: str) -> str:
@@ -117,7 +119,7 @@ class FeatureStore:
             "images": [split, manifest.lists[split]["sha256"]],
             "image_size": self._size,
             "normalisation": [data.mean, data.std],
-            "preprocessing": PREPROCESSING,
+            "preprocessing": PREPROCESSING_VERSION,
             "values": "float32",
         }
         return json.dumps(facts, sort_keys=True)
@@ -126,7 +128,7 @@ class FeatureStore:
         digest = hashlib.sha256(self._facts(split).encode()).hexdigest()[:16]
         return self._folder / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
 
-    def _kept(self, split: str) -> Features | None:
+    def _kept(self, split: str) -> LabelledFeatures | None:
         """Read the cached features of a split; return None if the file is missing or damaged.
 
         If the file is damaged, `note` is called with a message.
@@ -140,19 +142,19 @@ class FeatureStore:
                 tensors = {name: file.get_tensor(name).clone() for name in ("values", "labels")}
                 noted = file.metadata() or {}
             if noted.get("facts") == self._facts(split) and noted.get("sha256") == tensors_sha256(tensors):
-                return Features(**tensors)
+                return LabelledFeatures(**tensors)
             problem = "its content is not as expected"
         except (SafetensorError, OSError) as error:
             problem = f"{type(error).__name__}: {error}"
         self._note(f"{path} cannot be used ({problem}); computing the features again")
         return None
 
-    def _write(self, split: str, features: Features) -> None:
+    def _write(self, split: str, features: LabelledFeatures) -> None:
         tensors = {"values": features.values.cpu(), "labels": features.labels.cpu()}
         noted = {"facts": self._facts(split), "sha256": tensors_sha256(tensors)}
         write_durably(self._path(split), lambda file: file.write(save(tensors, noted)))
 
-    def _computed(self, split: str) -> Features:
+    def _computed(self, split: str) -> LabelledFeatures:
         data, plan = self.dataset, self._ranks.plan
         indices, record = data.positions(split), data.facts.record
         rows = torch.arange(len(indices), device=self.device)[plan.rank :: plan.world]
@@ -162,21 +164,21 @@ class FeatureStore:
         )
         labels = torch.zeros(shape, dtype=dtype, device=self.device)
         with (
-            Loader(data.beton_path(split), BATCH, self._size, self._ranks.threads, self.device) as loader,
-            in_float32(),
+            Loader(data.beton_path(split), FEATURE_BATCH, self._size, self._ranks.threads, self.device) as loader,
+            float32_inference(),
         ):
-            for batch in loader.batches(indices[plan.rank :: plan.world], _centre):
+            for batch in loader.batches(indices[plan.rank :: plan.world], _centre_crop):
                 view = augment.make_views(
                     batch.crops[0], batch.view_params[0], data.mean, data.std, self._ranks.threads
                 )
                 here = rows[batch.offset.start : batch.offset.stop]
                 values[here], labels[here] = self._encoder(view), classifier_labels(batch, record)
         # on each process, the rows that other processes computed are zero, so the sum contains every image
-        return Features(self._ranks.total(values), self._ranks.total(labels))
+        return LabelledFeatures(self._ranks.total(values), self._ranks.total(labels))
 
 
 @contextmanager
-def in_float32() -> Iterator[None]:
+def float32_inference() -> Iterator[None]:
     """Inside a `with` block, compute in full single precision and deterministically, also on a GPU.
 
     High precision costs little time here, because each image passes through the encoder only once. The precision
@@ -187,6 +189,6 @@ def in_float32() -> Iterator[None]:
         yield
 
 
-def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
+def _centre_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
     """Return the augmentation parameters that crop each image to its central square."""
     return (largest_square_params(height, width),)

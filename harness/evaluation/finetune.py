@@ -17,14 +17,14 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.scorer import Scorer
-from harness.evaluation.selection import held_out
+from harness.evaluation.selection import selection_metric
 from harness.methods.supervised import multilabel_bce, smoothed_cross_entropy
 from harness.models import norm
 from harness.models.heads import Classifier
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors, save_tensors
 from harness.specs.datasets import DATASETS, RecordType
-from harness.specs.finetune import Finetune
+from harness.specs.finetune import FinetuneSpec
 from harness.training import invariants
 from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
@@ -37,13 +37,13 @@ from harness.training.supervised import diagnosed
 
 
 @torch.no_grad()
-def logits(network: Classifier, view: Tensor) -> Tensor:
+def predict_logits(network: Classifier, view: Tensor) -> Tensor:
     """Return the network's logits for a batch of images in the shape (1, B, classes), which Scorer expects."""
     said: Tensor = network(view.to(network.classifier.weight.dtype))
     return said[None]
 
 
-def updates(spec: Finetune, images: int) -> int:
+def count_updates(spec: FinetuneSpec, images: int) -> int:
     """Return the number of updates: either `steps` of the spec, or its epochs converted to updates."""
     if spec.epochs is None:
         assert spec.steps is not None, "a spec must have either epochs or steps"
@@ -56,7 +56,7 @@ def updates(spec: Finetune, images: int) -> int:
     return total
 
 
-def statistics_share(steps: float, images: int, batch: int) -> float:
+def batch_norm_momentum(steps: float, images: int, batch: int) -> float:
     """Return the weight that an update's batch statistics get in the running statistics.
 
     If n is `steps` and s is the number of updates per epoch, the paper gives the old running statistics a weight of
@@ -65,7 +65,7 @@ def statistics_share(steps: float, images: int, batch: int) -> float:
     return min(steps * batch / images, 0.1)
 
 
-class HopelessError(Diverged):
+class NearChanceError(Diverged):
     """Raised if a network is hardly better than random guessing after half of its training.
 
     Its training then ends without a score, so the hyperparameters of this network are never chosen.
@@ -84,19 +84,19 @@ class Finetuning(FinetuneTask[Classifier]):
 
     name = "finetune"
 
-    def __init__(self, spec: Finetune, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(self, spec: FinetuneSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         check_classes(dataset, spec.data.train)
         self.spec, self.ranks, self._dataset = spec, ranks, dataset
         self._feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks)
         self._loss = loss_of(dataset.facts.record)
-        self.total = updates(spec, self._feed.images)
+        self.total = count_updates(spec, self._feed.images)
         torch.manual_seed(spec.seed)
         network = Classifier(encoder, dataset.classes)
         network.to(ranks.device, parameter_dtype(spec.precision)).train()
         norm.set_process_group(network, ranks.group)
         if spec.statistics_steps is not None:
-            norm.set_momentum(network, statistics_share(spec.statistics_steps, self._feed.images, spec.batch))
+            norm.set_momentum(network, batch_norm_momentum(spec.statistics_steps, self._feed.images, spec.batch))
         super().__init__(spec, self._feed, network, network.encoder, network.classifier)
         self.compile_for(ranks.plan.microbatch, spec.data.image_size, spec.data.image_size, spec.precision)
         self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
@@ -125,9 +125,9 @@ class Finetuning(FinetuneTask[Classifier]):
     def _end_if_hopeless(self, points: float) -> None:
         (score,) = self.results().values()
         self.network.train()
-        guessed = chance(self._dataset, self.spec.data.select)
+        guessed = chance_score(self._dataset, self.spec.data.select)
         if score < guessed + points:
-            raise HopelessError(self.updates, score, guessed)
+            raise NearChanceError(self.updates, score, guessed)
 
     def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "diagnostics follow an update"
@@ -137,11 +137,13 @@ class Finetuning(FinetuneTask[Classifier]):
     def results(self) -> dict[str, float]:
         """Return the score on the held-out split, without images that were also used for training."""
         data = self.spec.data
-        return {held_out(self.spec): self.scores(data.select, apart_from=data.train)[DATASETS[data.dataset].metric]}
+        return {
+            selection_metric(self.spec): self.scores(data.select, apart_from=data.train)[DATASETS[data.dataset].metric]
+        }
 
     def scores(self, split: str, apart_from: str | None = None) -> dict[str, float]:
         """Return the metrics of the network on a split, by their short names; see Scorer.scores."""
-        (found,) = self._scorer.scores(split, 1, partial(logits, self.network.eval()), apart_from)
+        (found,) = self._scorer.scores(split, 1, partial(predict_logits, self.network.eval()), apart_from)
         return found
 
     def save_network(self, path: Path) -> None:
@@ -149,15 +151,15 @@ class Finetuning(FinetuneTask[Classifier]):
         save_tensors(path, self.network.state_dict())
 
 
-def saved(
-    spec: Finetune, encoder: ResNet, path: Path, dataset: Dataset, ranks: Ranks
+def load_finetuned_test(
+    spec: FinetuneSpec, encoder: ResNet, path: Path, dataset: Dataset, ranks: Ranks
 ) -> Callable[[], dict[str, float]]:
     """Load a network that `save_network` has written, and return the function that tests it."""
     network = Classifier(encoder, dataset.classes)
     network.load_state_dict(load_tensors(path, "retire its run, and the next sweep trains it again"))
     network.to(ranks.device).eval()
     scorer = Scorer(dataset, spec.data.image_size, ranks)
-    return lambda: scorer.scores(spec.data.test, 1, partial(logits, network))[0]
+    return lambda: scorer.scores(spec.data.test, 1, partial(predict_logits, network))[0]
 
 
 def loss_of(record: RecordType) -> Callable[[Tensor, Tensor], Tensor]:
@@ -176,7 +178,7 @@ def named_rightly(logits: Tensor, labels: Tensor) -> Tensor:
     return (labels.gather(1, first[:, None]) == PRESENT).double().mean()
 
 
-def chance(dataset: Dataset, split: str) -> float:
+def chance_score(dataset: Dataset, split: str) -> float:
     """Return the score of random guessing, in percent.
 
     If images may have several classes, the score is an average precision. Random guessing then gets the percentage of
@@ -184,13 +186,13 @@ def chance(dataset: Dataset, split: str) -> float:
     """
     if dataset.facts.record == "class":
         return 100 / dataset.classes
-    flags = _flags(dataset, split)
+    flags = _read_flags(dataset, split)
     return 100 * float((flags == PRESENT).sum() / (flags != DIFFICULT).sum())
 
 
 def check_classes(dataset: Dataset, split: str) -> None:
     """Raise DataError if a class has no training images, because a classifier could never learn it."""
-    absent = np.setdiff1d(np.arange(dataset.classes), _shown(dataset, split))
+    absent = np.setdiff1d(np.arange(dataset.classes), _present_classes(dataset, split))
     if absent.size:
         first = ", ".join(dataset.manifest.classes[number] for number in absent[:3])
         raise DataError(
@@ -199,14 +201,14 @@ def check_classes(dataset: Dataset, split: str) -> None:
         )
 
 
-def _shown(dataset: Dataset, split: str) -> NDArray[np.int64]:
+def _present_classes(dataset: Dataset, split: str) -> NDArray[np.int64]:
     """Return the class of each image in a split; if images may have several classes, return all classes that occur."""
     if dataset.facts.record != "labels":
         return Beton(dataset.beton_path(split)).labels[dataset.positions(split)]
-    return np.flatnonzero((_flags(dataset, split) == PRESENT).any(0))
+    return np.flatnonzero((_read_flags(dataset, split) == PRESENT).any(0))
 
 
-def _flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
+def _read_flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
     """Return which classes each image of a split shows, as flags (images, classes)."""
     file, positions = Beton(dataset.beton_path(split)), dataset.positions(split)
     file.verify(positions)

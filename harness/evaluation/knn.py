@@ -14,21 +14,23 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.feature_cache import NotFiniteError
-from harness.evaluation.linear import frozen
+from harness.evaluation.feature_cache import NonFiniteFeaturesError
+from harness.evaluation.linear import frozen_features
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, choose_by_top1
+from harness.evaluation.selection import EvaluationResult, choose_by_top1
 from harness.models.resnet import ResNet
 from harness.specs.base import Precision
-from harness.specs.knn import Knn
+from harness.specs.knn import KnnSpec
 from harness.training.distributed import Ranks
 
-CHUNK = 1 << 14  # number of training images that are compared at a time, which limits the memory for similarities
+CHUNK_IMAGES = (
+    1 << 14
+)  # number of training images that are compared at a time, which limits the memory for similarities
 
 
 @dataclass(frozen=True)
-class Bank:
+class FeatureBank:
     """The features of all training images, scaled to length 1 (N, D), and the class of each image (N)."""
 
     features: Tensor
@@ -49,7 +51,7 @@ class Bank:
     def _nearest(self, features: Tensor, count: int) -> tuple[Tensor, Tensor]:
         """Return the similarities and classes of the most similar training images, the most similar first."""
         similar, labels = features.new_empty(len(features), 0), self.labels.new_empty(len(features), 0)
-        for part, own in zip(self.features.split(CHUNK), self.labels.split(CHUNK), strict=True):
+        for part, own in zip(self.features.split(CHUNK_IMAGES), self.labels.split(CHUNK_IMAGES), strict=True):
             similar = torch.cat([similar, features @ part.to(features.dtype).T], dim=1)
             labels = torch.cat([labels, own.expand(len(features), -1)], dim=1)
             similar, places = similar.topk(min(count, similar.shape[1]))
@@ -57,7 +59,7 @@ class Bank:
         return similar, labels
 
 
-class NearestNeighbours:
+class KnnClassifier:
     """Classifies images by the features that an encoder in eval mode computes for them and for the training images.
 
     Every process computes the features of a part of the training images, and then holds the features of all.
@@ -74,25 +76,25 @@ class NearestNeighbours:
         features = torch.zeros(len(indices), encoder.features, dtype=dtype, device=ranks.device)
         labels = torch.zeros(len(indices), dtype=torch.int64, device=ranks.device)
         for rows, view, own in self._scorer.batches("train", indices):
-            features[rows], labels[rows] = F.normalize(frozen(encoder, view, precision)).to(dtype), own
+            features[rows], labels[rows] = F.normalize(frozen_features(encoder, view, precision)).to(dtype), own
         # on each process, the rows that other processes computed are zero, so the sum contains every image
-        self.bank = Bank(ranks.total(features), ranks.total(labels), dataset.classes)
+        self.bank = FeatureBank(ranks.total(features), ranks.total(labels), dataset.classes)
 
     def scores(self, split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
         """Return the metrics on a split for each number of neighbours."""
 
         def votes(view: Tensor) -> Tensor:
-            return self.bank.votes(frozen(self._encoder, view, self._precision), neighbours, self._temperature)
+            return self.bank.votes(frozen_features(self._encoder, view, self._precision), neighbours, self._temperature)
 
         return self._scorer.scores(split, len(neighbours), votes)
 
 
-def evaluate(spec: Knn, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: Seal) -> Scores:
+def evaluate_knn(spec: KnnSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: Seal) -> EvaluationResult:
     """Choose the number of neighbours on the held-out split, and test it; raise NotFiniteError for broken features."""
     encoder, data = encoder.to(ranks.device).eval(), spec.data
-    classifier = NearestNeighbours(encoder, spec.precision, dataset, data.image_size, spec.temperature, ranks)
+    classifier = KnnClassifier(encoder, spec.precision, dataset, data.image_size, spec.temperature, ranks)
     broken = int((~torch.isfinite(classifier.bank.features.sum(1))).sum())
     if broken:
-        raise NotFiniteError(dataset.beton_path(data.train), broken)
+        raise NonFiniteFeaturesError(dataset.beton_path(data.train), broken)
     tried = {f"neighbours={k}": k for k in spec.neighbours}
     return choose_by_top1(spec.evaluation, data, tried, classifier.scores, seal, ranks)

@@ -23,11 +23,11 @@ from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, choose_by_top1
+from harness.evaluation.selection import EvaluationResult, choose_by_top1
 from harness.models.resnet import ResNet, initialise_weights
 from harness.specs.base import Precision
-from harness.specs.linear import Linear, LinearData
-from harness.specs.views import View
+from harness.specs.linear import LinearData, LinearSpec
+from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
@@ -40,7 +40,7 @@ class LinearEvaluation:
 
     name = "linear"
 
-    def __init__(self, spec: Linear, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(self, spec: LinearSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.device, self.ranks = spec, ranks.device, ranks
         self._feed = ViewFeed(spec, (training_view(spec.data),), dataset, ranks)
         self.total = total_updates(spec.epochs, self._feed.images, spec.batch)
@@ -64,7 +64,7 @@ class LinearEvaluation:
         """Yield features and labels; if several evaluations train together, the features are computed only once."""
         for batch in self._feed.batches(first, self.total):
             ((view,),) = batch.groups
-            yield frozen(self.encoder, view, self.spec.precision), batch.labels
+            yield frozen_features(self.encoder, view, self.spec.precision), batch.labels
 
     @staticmethod
     def _logits(features: Tensor, heads: list[nn.Linear]) -> Tensor:
@@ -106,7 +106,7 @@ class LinearEvaluation:
             head.load_state_dict(saved)
         self.optimizer.load_state_dict(state["optimizer"])
 
-    def score(self, seal: Seal) -> Scores:
+    def score(self, seal: Seal) -> EvaluationResult:
         """Choose the best head by its score on the held-out split, record the choice, and then test this head."""
         names = [f"learning_rate={rate}" for rate in self.spec.learning_rates]
         tried = dict(zip(names, self.heads, strict=True))
@@ -116,7 +116,7 @@ class LinearEvaluation:
         """Return the metrics of each head on a split."""
 
         def logits(view: Tensor) -> Tensor:
-            return self._logits(frozen(self.encoder, view, self.spec.precision), heads)
+            return self._logits(frozen_features(self.encoder, view, self.spec.precision), heads)
 
         return self._scorer.scores(split, len(heads), logits)
 
@@ -124,7 +124,7 @@ class LinearEvaluation:
         self._feed.close()
 
 
-def training_view(data: LinearData) -> View:
+def training_view(data: LinearData) -> ViewSpec:
     """Return how training images are augmented: by crop and flip, and by other operations of `data.view` if given."""
     if data.view is None:
         return crop_flip_view(data.crop_area, data.flip)
@@ -132,12 +132,12 @@ def training_view(data: LinearData) -> View:
 
 
 @torch.no_grad()
-def frozen(encoder: ResNet, view: Tensor, precision: Precision) -> Tensor:
+def frozen_features(encoder: ResNet, view: Tensor, precision: Precision) -> Tensor:
     """Return the encoder's features for a batch of images, without gradients, converted to the images' dtype."""
     return forward_in_precision(encoder, view, precision)
 
 
-def classification_losses(logits: Tensor, labels: Tensor, spec: Linear) -> Tensor:
+def classification_losses(logits: Tensor, labels: Tensor, spec: LinearSpec) -> Tensor:
     """Return the loss of every head, given logits of shape (heads, B, classes) and labels of shape (B)."""
     if spec.logit_clip is not None:
         logits = spec.logit_clip * torch.tanh(logits / spec.logit_clip)

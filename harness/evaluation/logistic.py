@@ -17,29 +17,29 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.targets import PRESENT
-from harness.evaluation.feature_cache import Features, FeatureStore
+from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures
 from harness.evaluation.finetune import check_classes
-from harness.evaluation.logistic_regression.solver import Fit
+from harness.evaluation.logistic_regression.solver import LogisticFit
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
-from harness.evaluation.selection import Scores
-from harness.specs.logistic import Logistic, Strengths
+from harness.evaluation.selection import EvaluationResult
+from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.training import loop
 from harness.training.distributed import broadcast_from_rank0
 
-ROWS = 1 << 12  # number of images that are scored together
+SCORE_BATCH = 1 << 12  # number of images that are scored together
 
 # A function of features, labels, number of classes and regularisation strengths; it returns a fit for each strength.
-Solver = Callable[[Tensor, Tensor, int, Sequence[float]], Iterable[Fit]]
+Solver = Callable[[Tensor, Tensor, int, Sequence[float]], Iterable[LogisticFit]]
 
 
-class NotingObserver(loop.Observer, Protocol):
+class FitObserver(loop.Observer, Protocol):
     """Receives a report about each fitted classifier, and messages for the user through `note`."""
 
     def note(self, line: str) -> None: ...
 
 
-class UnfitError(loop.Diverged):
+class NonFiniteWeightsError(loop.Diverged):
     """Raised if the weights are not finite for any regularisation strength."""
 
     def __init__(self, fits: int) -> None:
@@ -47,24 +47,24 @@ class UnfitError(loop.Diverged):
         self.args = (f"none of the {fits} fits has finite weights",)
 
 
-class TransferEvaluation:
+class LogisticEvaluation:
     """Executes a transfer evaluation; every process has an instance of this class.
 
     All processes compute features. Only the first process fits and scores classifiers, and it sends the results to the
     others.
     """
 
-    def __init__(self, spec: Logistic, store: FeatureStore, solver: Solver, observer: NotingObserver) -> None:
+    def __init__(self, spec: LogisticSpec, store: FeatureCache, solver: Solver, observer: FitObserver) -> None:
         check_classes(store.dataset, spec.data.train)
-        self.spec, self.strengths = spec, strengths_of(spec.strengths)
+        self.spec, self.strengths = spec, log_spaced_strengths(spec.strengths)
         self.total = len(self.strengths) + 1  # one fit for each regularisation strength, and a final fit with the best
         self._metric = store.dataset.facts.metric
         self._store, self._solver, self._observer = store, solver, observer
         self._started, self._resumed_at = time.monotonic(), 0
         self._unfinished: list[str] = []
-        self._last: Fit  # the fit on training and held-out images together
+        self._last: LogisticFit  # the fit on training and held-out images together
 
-    def score(self, seal: Seal) -> Scores:
+    def score(self, seal: Seal) -> EvaluationResult:
         """Choose the regularisation strength on the held-out split, fit again including the held-out images, and test.
 
         If an interrupted attempt has already recorded the best strength, this strength is used without repeating the
@@ -83,9 +83,9 @@ class TransferEvaluation:
         chosen = str(record["chosen"])
         broadcast_from_rank0(lambda: self._end_if_asked(len(self.strengths)))
         if not broadcast_from_rank0(lambda: self._fit_on_all(self.strengths[self._candidates.index(chosen)])):
-            raise UnfitError(self.total)
+            raise NonFiniteWeightsError(self.total)
         found = seal.open(chosen, self._tested)
-        return Scores({f"{self.spec.evaluation}.{name}": value for name, value in found.items()}, record)
+        return EvaluationResult({f"{self.spec.evaluation}.{name}": value for name, value in found.items()}, record)
 
     def _end_if_asked(self, done: int) -> None:
         if self._observer.stopping():
@@ -102,14 +102,14 @@ class TransferEvaluation:
 
         def score(done: int) -> float | None:
             fit = next(fits)
-            found = self._found(fit, data.select) if _finite(fit) else {}
+            found = self._found(fit, data.select) if _is_finite(fit) else {}
             self._report_fit(fit, done, {f"{data.select}.{name}": value for name, value in found.items()})
             return found.get(self._metric)
 
         # let the processes wait for each other after every fit, so that no process waits too long and gives up
         scores = tuple(broadcast_from_rank0(partial(score, done)) for done in range(1, self.total))[::-1]
         if all(one is None for one in scores):
-            raise UnfitError(len(scores))
+            raise NonFiniteWeightsError(len(scores))
         return Selection(f"{self.spec.evaluation}.{data.select}.{self._metric}", self._candidates, scores)
 
     def _recorded(self, seal: Seal) -> dict[str, object] | None:
@@ -127,11 +127,11 @@ class TransferEvaluation:
 
     @property
     def _candidates(self) -> tuple[str, ...]:
-        return tuple(_named(strength) for strength in self.strengths)
+        return tuple(_candidate_name(strength) for strength in self.strengths)
 
-    def _fits(self, strengths: Sequence[float], *splits: str) -> Iterator[Fit]:
+    def _fits(self, strengths: Sequence[float], *splits: str) -> Iterator[LogisticFit]:
         """Yield a fit for each regularisation strength on the images of all `splits`, computed when it is requested."""
-        seen = reduce(Features.joined, [self._store.read(split) for split in splits])
+        seen = reduce(LabelledFeatures.joined, [self._store.read(split) for split in splits])
         yield from self._solver(seen.values, seen.labels, self._store.dataset.classes, strengths)
 
     def _fit_on_all(self, strength: float) -> bool:
@@ -141,7 +141,7 @@ class TransferEvaluation:
         if self._unfinished:
             unfinished = f"{len(self._unfinished)} of {self.total - self._resumed_at} fits"
             self._observer.note(f"{unfinished} did not converge: {', '.join(self._unfinished)}")
-        return _finite(self._last)
+        return _is_finite(self._last)
 
     def _tested(self) -> dict[str, float]:
         test = self.spec.data.test
@@ -149,20 +149,20 @@ class TransferEvaluation:
         broadcast_from_rank0(lambda: self._note_absent(test))
         return broadcast_from_rank0(lambda: self._found(self._last, test))
 
-    def _found(self, fit: Fit, split: str) -> dict[str, float]:
+    def _found(self, fit: LogisticFit, split: str) -> dict[str, float]:
         """Return the metrics of a fitted classifier on a split."""
         seen, data = self._store.read(split), self._store.dataset
-        tally = classification.tally(data.facts.record, 1, len(seen.labels), data.classes, self._store.device)
-        for rows in torch.arange(len(seen.labels), device=self._store.device).split(ROWS):
+        tally = classification.new_tally(data.facts.record, 1, len(seen.labels), data.classes, self._store.device)
+        for rows in torch.arange(len(seen.labels), device=self._store.device).split(SCORE_BATCH):
             logits = seen.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
             tally.add(rows, logits[None], seen.labels[rows])
         (found,) = tally.results()
         return found
 
-    def _report_fit(self, fit: Fit, done: int, scores: dict[str, float]) -> None:
+    def _report_fit(self, fit: LogisticFit, done: int, scores: dict[str, float]) -> None:
         """Report the metrics of a finished fit, and the progress, to the observer."""
         if not fit.converged:
-            self._unfinished.append(_named(fit.strength))
+            self._unfinished.append(_candidate_name(fit.strength))
         numbers = {"lambda": fit.strength, "iterations": float(fit.iterations), "objective": fit.objective, **scores}
         finite = {f"logistic.{name}": value for name, value in numbers.items() if math.isfinite(value)}
         self._observer.report(done, finite)
@@ -178,14 +178,14 @@ class TransferEvaluation:
             self._observer.note(f"{split} has no image of {absent}; {self._metric} averages over the others")
 
 
-def strengths_of(given: Strengths) -> tuple[float, ...]:
+def log_spaced_strengths(given: RegularisationRange) -> tuple[float, ...]:
     """Return the regularisation strengths from the weakest to the strongest, evenly spaced on a logarithmic scale."""
     return tuple(np.geomspace(given.low, given.high, given.count).tolist())
 
 
-def _named(strength: float) -> str:
+def _candidate_name(strength: float) -> str:
     return f"lambda={strength:.6g}"
 
 
-def _finite(fit: Fit) -> bool:
+def _is_finite(fit: LogisticFit) -> bool:
     return bool(torch.isfinite(fit.weight).all() and torch.isfinite(fit.bias).all())

@@ -7,17 +7,17 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.knn import NearestNeighbours
+from harness.evaluation.knn import KnnClassifier
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 
 NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining
 
 
-def online_images(spec: Pretrain) -> int:
+def max_online_images(spec: PretrainSpec) -> int:
     """Return how many images of a split a measurement during a pretraining uses at most.
 
     Training on an image costs at least six forward passes. Ten measurements, each on 1/200 as many images as the whole
@@ -27,8 +27,8 @@ def online_images(spec: Pretrain) -> int:
     return max(10_000, spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid"))
 
 
-def online_knn(
-    spec: Pretrain, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
+def build_online_knn(
+    spec: PretrainSpec, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
 ) -> Callable[[ResNet], dict[str, float]] | None:
     """Return a function that measures the held-out accuracies of an encoder during its pretraining.
 
@@ -38,14 +38,14 @@ def online_knn(
     if dataset.facts.record != "class" or not dataset.manifest.counts["valid"]:
         note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
         return None
-    dataset = replace(dataset, rehearsal_images=dataset.rehearsal_images or online_images(spec))
+    dataset = replace(dataset, rehearsal_images=dataset.rehearsal_images or max_online_images(spec))
 
     def accuracies(encoder: ResNet) -> dict[str, float]:
         groups = {
             id(layer.group): layer.group for layer in find_batch_norms(encoder)
         }  # process groups cannot be copied
         copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
-        classifier = NearestNeighbours(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
+        classifier = KnnClassifier(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
         return classifier.scores("valid", [NEIGHBOURS])[0]
 
     return accuracies

@@ -50,7 +50,7 @@ class Scorer:
             indices = np.setdiff1d(indices, data.positions(apart_from))
             if not len(indices):
                 raise DataError(f"{data.folder}: every image of {split} is in {apart_from} too; none is left to score")
-        tally = classification.tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
+        tally = classification.new_tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
         for rows, view, labels in self.batches(split, indices):
             with torch.no_grad():
                 tally.add(rows, logits(view), labels)
@@ -65,7 +65,7 @@ class Scorer:
         data, plan = self._dataset, self._ranks.plan
         rows = torch.arange(len(indices), device=self._device)[plan.rank :: plan.world]
         with Loader(data.beton_path(split), SCORE_BATCH, self._size, self._threads, self._device) as loader:
-            for batch in loader.batches(indices[plan.rank :: plan.world], _centre):
+            for batch in loader.batches(indices[plan.rank :: plan.world], _centre_crop):
                 view = augment.make_views(batch.crops[0], batch.view_params[0], data.mean, data.std, self._threads)
                 yield rows[batch.offset.start : batch.offset.stop], view, classifier_labels(batch, data.facts.record)
 
@@ -76,6 +76,6 @@ def own_accuracy(task: Supervised, scorer: Scorer) -> dict[str, float]:
     return {f"{task.name}.{name}": found[name] for name in ("top1", "top5")}
 
 
-def _centre(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
+def _centre_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
     """Return the augmentation parameters that crop each image to its central square; only this square is scored."""
     return (centre_crop_params(height, width),)

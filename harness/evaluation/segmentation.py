@@ -13,13 +13,13 @@ from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
-from harness.evaluation.metrics.mean_iou import MaskTally
+from harness.evaluation.metrics.mean_iou import IouTally
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores, held_out
+from harness.evaluation.selection import EvaluationResult, selection_metric
 from harness.models import norm
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
-from harness.specs.segmentation import Segmentation
+from harness.specs.segmentation import SegmentationSpec
 from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
@@ -39,7 +39,7 @@ class SegmentationTraining(FinetuneTask[FCN]):
 
     name = "segmentation"
 
-    def __init__(self, spec: Segmentation, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(self, spec: SegmentationSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.ranks, self.total = spec, ranks, spec.steps
         self._dataset, self._device = dataset, ranks.device
         crop = SegmentationTrainTransform(spec.crop, spec.scales, spec.flip, spec.seed)
@@ -86,11 +86,11 @@ class SegmentationTraining(FinetuneTask[FCN]):
     def results(self) -> dict[str, float]:
         """Return the score on the held-out split."""
         metric = self._dataset.facts.metric
-        return {held_out(self.spec): self.scores(self.spec.data.select)[metric]}
+        return {selection_metric(self.spec): self.scores(self.spec.data.select)[metric]}
 
-    def score(self, _seal: Seal) -> Scores:
+    def score(self, _seal: Seal) -> EvaluationResult:
         """Return the score on the held-out split; the test split is not opened."""
-        return Scores(self.results(), {})
+        return EvaluationResult(self.results(), {})
 
     @torch.no_grad()
     def scores(self, split: str) -> dict[str, float]:
@@ -99,7 +99,7 @@ class SegmentationTraining(FinetuneTask[FCN]):
         Pixels outside the central square are not scored. Each process works on a part of the images.
         """
         scenes, plan = DenseLoader(self._dataset, split, self.ranks.threads), self.ranks.plan
-        tally = MaskTally(self._dataset.classes, self._device)
+        tally = IouTally(self._dataset.classes, self._device)
         network = self.network.eval()
         order = np.arange(len(scenes))[plan.rank :: plan.world]
         try:

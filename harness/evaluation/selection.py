@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 
 from harness.evaluation.seal import Seal, Selection
 from harness.specs.candidate import CandidateSpec
-from harness.specs.choice import Choice
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import EvaluationData
 from harness.training.distributed import Ranks
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class Scores:
+class EvaluationResult:
     """The results of an evaluation by metric name, and the record of which candidate was chosen and tested."""
 
     results: dict[str, float]
@@ -28,13 +28,13 @@ class Scores:
 class ScoredTask(Task, Protocol):
     """A task that trains an evaluation's network and scores it after the last update."""
 
-    def score(self, seal: Seal) -> Scores:
+    def score(self, seal: Seal) -> EvaluationResult:
         """Choose the best network by its score on the held-out split, and test it on the test split."""
         ...
 
 
 @dataclass(frozen=True)
-class Candidate:
+class ScoredCandidate:
     """A trained network that may be chosen: its name, its run key, and its held-out score (None if it diverged)."""
 
     name: str
@@ -42,12 +42,12 @@ class Candidate:
     score: float | None
 
 
-def held_out(spec: CandidateSpec) -> str:
+def selection_metric(spec: CandidateSpec) -> str:
     """Return the metric by which candidates are compared: the dataset's main metric on the held-out split."""
     return f"{spec.kind}.{spec.data.select}.{DATASETS[spec.data.dataset].metric}"
 
 
-def names(tried: Sequence[CandidateSpec]) -> list[str]:
+def candidate_names(tried: Sequence[CandidateSpec]) -> list[str]:
     """Return a name for each candidate that states its hyperparameters; weight decay is included only if it varies."""
     decays = len({one.weight_decay for one in tried}) > 1
     return [
@@ -56,7 +56,7 @@ def names(tried: Sequence[CandidateSpec]) -> list[str]:
     ]
 
 
-def select(spec: Choice, candidates: Sequence[Candidate]) -> Selection:
+def compare_candidates(spec: ChoiceSpec, candidates: Sequence[ScoredCandidate]) -> Selection:
     """Return which of the candidates is the best, without recording it."""
     return Selection(
         metric=f"{spec.evaluation}.{spec.data.select}.{DATASETS[spec.data.dataset].metric}",
@@ -65,13 +65,13 @@ def select(spec: Choice, candidates: Sequence[Candidate]) -> Selection:
     )
 
 
-def choose(
-    spec: Choice,
-    candidates: Sequence[Candidate],
+def choose_and_test(
+    spec: ChoiceSpec,
+    candidates: Sequence[ScoredCandidate],
     ready: Callable[[str], Callable[[], dict[str, float]]],
     seal: Seal,
     ranks: Ranks,
-) -> Scores:
+) -> EvaluationResult:
     """Record the best candidate, then open the test split for it.
 
     Args:
@@ -82,11 +82,11 @@ def choose(
         ranks: The processes that work on the evaluation; the first of them records the choice.
 
     """
-    selection = select(spec, candidates)
+    selection = compare_candidates(spec, candidates)
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
     found = seal.open(chosen, ready(candidates[selection.candidates.index(chosen)].key))
-    return Scores({f"{spec.evaluation}.{name}": value for name, value in found.items()}, record)
+    return EvaluationResult({f"{spec.evaluation}.{name}": value for name, value in found.items()}, record)
 
 
 def choose_by_top1(
@@ -96,7 +96,7 @@ def choose_by_top1(
     score: Callable[[str, list[T]], list[dict[str, float]]],
     seal: Seal,
     ranks: Ranks,
-) -> Scores:
+) -> EvaluationResult:
     """Choose the classifier with the best top-1 accuracy on the held-out split, record the choice, and test it.
 
     Args:
@@ -113,12 +113,14 @@ def choose_by_top1(
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
     (found,) = seal.open(chosen, lambda: score(data.test, [tried[chosen]]))
-    return Scores({f"{evaluation}.{name}": found[name] for name in ("top1", "top5")}, record)
+    return EvaluationResult({f"{evaluation}.{name}": found[name] for name in ("top1", "top5")}, record)
 
 
-def take(evaluation: str, metric: str, test: Callable[[], dict[str, float]], seal: Seal, ranks: Ranks) -> Scores:
+def score_only_candidate(
+    evaluation: str, metric: str, test: Callable[[], dict[str, float]], seal: Seal, ranks: Ranks
+) -> EvaluationResult:
     """Test the network of an evaluation that has only one candidate, after recording this candidate as the choice."""
     selection = Selection(f"{evaluation}.{metric}", ("as printed",), (None,))
     record = ranks.rank0_first(lambda: seal.record(selection))
     found = seal.open("as printed", test)
-    return Scores({f"{evaluation}.{name}": value for name, value in found.items()}, record)
+    return EvaluationResult({f"{evaluation}.{name}": value for name, value in found.items()}, record)

@@ -17,13 +17,13 @@ import torch
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import ScoredTask, Scores
+from harness.evaluation.selection import EvaluationResult, ScoredTask
 from harness.execution.context import RunContext
-from harness.execution.local_copies import dataset_of
+from harness.execution.local_copies import open_run_dataset
 from harness.execution.rehearsal import RehearsalObserver
-from harness.execution.run_observer import RunObserver, unguarded
-from harness.specs.base import Run
-from harness.specs.run_key import plain
+from harness.execution.run_observer import RunObserver, skip_takeover_check
+from harness.specs.base import RunSpec
+from harness.specs.run_key import to_json_value
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.code_digest import code_digest
 from harness.tracking.record import CodeVersion, Record
@@ -43,7 +43,7 @@ class ActiveRun:
     run's files. `record` is the run's record in state "running".
     """
 
-    spec: Run
+    spec: RunSpec
     record: Record
     runs: RunsFolder
     folder: Path
@@ -54,13 +54,13 @@ class ActiveRun:
     @cached_property
     def dataset(self) -> Dataset:
         """Return the dataset on which the run works."""
-        return dataset_of(self.spec.data.dataset, self.context, self.observer)
+        return open_run_dataset(self.spec.data.dataset, self.context, self.observer)
 
     @cached_property
     def ranks(self) -> Ranks:
         """Return which part of each update this process computes."""
         trained = self.spec.trained({key: read_spec(self.runs, key) for key in self.spec.repeats[:1]})
-        return ranks_of(trained, self.context)
+        return assign_ranks(trained, self.context)
 
     def training(self, task: loop.Task) -> loop.Training:
         """Prepare the training of a task, which continues from the latest checkpoint in the run's folder.
@@ -93,7 +93,7 @@ class ActiveRun:
         """Return the given number of updates, and how many seconds the run took until its first update had ended."""
         return {"first_update_s": self.observer.first_update_s, "updates": float(updates)}
 
-    def done(self, scores: Scores, cost: dict[str, float]) -> Record:
+    def done(self, scores: EvaluationResult, cost: dict[str, float]) -> Record:
         """Return the final record of an evaluation that has succeeded."""
         selection = dict(scores.selection)
         return replace(self.record, state="done", results=scores.results, selection=selection, cost=cost)
@@ -119,7 +119,7 @@ class ActiveRun:
         if self.attempt is not None:
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
-            delete_losers(self.runs, ended)
+            delete_unchosen_networks(self.runs, ended)
         return ended
 
 
@@ -128,7 +128,7 @@ def delete_checkpoints(folder: Path) -> None:
     shutil.rmtree(folder / "checkpoints", ignore_errors=True)
 
 
-def delete_losers(runs: RunsFolder, record: Record) -> None:
+def delete_unchosen_networks(runs: RunsFolder, record: Record) -> None:
     """Delete the networks of all candidates that a finished run has compared, except the network that it has chosen.
 
     The chosen network is kept, because another run that compares the same candidates, or more of them, may choose it
@@ -148,11 +148,11 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     run stops early once `stop_requested` returns True.
     """
     runs = RunsFolder(Path(context.runs))
-    spec = read_spec(runs, key, Run)
+    spec = read_spec(runs, key, RunSpec)
     own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
 
     def take() -> tuple[Record, Path | None] | None:
-        found = begin_attempt(runs, key, lambda before: _started(spec, key, context, before))
+        found = begin_attempt(runs, key, lambda before: _first_record(spec, key, context, before))
         if not isinstance(found, Attempt):
             return None if found is None else (found, None)
         own.append(found)
@@ -167,14 +167,14 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     attempt = own[0] if own else None
     nodes = gather_objects(context.node) if context.node else []
     stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
-    told = (folder, attempt.raise_if_taken_over if attempt else unguarded, stop_requested, stop_files)
+    told = (folder, attempt.raise_if_taken_over if attempt else skip_takeover_check, stop_requested, stop_files)
     rung = context.rung_update
     observer = RehearsalObserver(*told, interrupts=spec.pretrains) if context.rehearsal else RunObserver(*told, rung)
     reset_peak_memory()
     return ActiveRun(spec, record, runs, folder, attempt, observer, context)
 
 
-def _started(spec: Run, key: str, context: RunContext, before: Record | None) -> Record:
+def _first_record(spec: RunSpec, key: str, context: RunContext, before: Record | None) -> Record:
     """Return the first record of a new attempt; a run that was retired (`harness retire`) starts from the beginning."""
     code = code_digest()
     before = None if before is None or before.state == "retired" else before
@@ -182,7 +182,7 @@ def _started(spec: Run, key: str, context: RunContext, before: Record | None) ->
         key=key,
         kind=spec.kind,
         state="running",
-        spec=plain(spec),
+        spec=to_json_value(spec),
         commit=context.commit,
         code=code,
         earlier=tuple(
@@ -209,7 +209,7 @@ def _environment(context: RunContext, world: int) -> dict[str, object]:
     }
 
 
-def ranks_of(spec: Run, context: RunContext) -> Ranks:
+def assign_ranks(spec: RunSpec, context: RunContext) -> Ranks:
     """Return this process's rank among the processes that execute a run, and its part of the work."""
     device, threads = torch.device(context.device), context.threads
     if not spec.update_batch:  # each rank takes a part of the images

@@ -11,14 +11,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.execution.active_run import ActiveRun, start_run
-from harness.specs.base import Run
+from harness.specs.base import RunSpec
 from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.spec_file import read_spec
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import broadcast_from_rank0
 
 
-def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
+def start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
     """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
 
     A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
@@ -26,12 +26,14 @@ def join(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> Act
     features of earlier updates are not computed again.
     """
     started = (
-        start_run(key, leader.context, stop_requested) if broadcast_from_rank0(lambda: _joins(leader, key)) else None
+        start_run(key, leader.context, stop_requested)
+        if broadcast_from_rank0(lambda: _can_accompany(leader, key))
+        else None
     )
     return started if isinstance(started, ActiveRun) else None
 
 
-def _joins(leader: ActiveRun, key: str) -> bool:
+def _can_accompany(leader: ActiveRun, key: str) -> bool:
     runs = leader.runs
     try:
         known = runs.read(key)
@@ -39,15 +41,15 @@ def _joins(leader: ActiveRun, key: str) -> bool:
         return False
     if known is not None and known.state in FINISHED_STATES:
         return False
-    here = _update(runs.attempt_folder(key)) if known is not None and known.state != "retired" else 0
-    return here == _update(leader.folder) and read_spec(runs, key, Run).features == leader.spec.features
+    here = _resume_step(runs.attempt_folder(key)) if known is not None and known.state != "retired" else 0
+    return here == _resume_step(leader.folder) and read_spec(runs, key, RunSpec).features == leader.spec.features
 
 
-def _update(folder: Path) -> int:
+def _resume_step(folder: Path) -> int:
     """Return the number of the update from which a run would continue."""
-    saved = Checkpoints(folder / "checkpoints", warn=_silent).latest()
+    saved = Checkpoints(folder / "checkpoints", warn=_ignore_warning).latest()
     return 0 if saved is None else saved[0]
 
 
-def _silent(_line: str) -> None:
+def _ignore_warning(_line: str) -> None:
     """Ignore the warning about an unreadable checkpoint, because it is given again when the run continues."""

@@ -22,7 +22,7 @@ from harness.core.atomic_write import write_json
 from harness.core.devices import device_name
 from harness.models.norm import find_batch_norms
 from harness.specs.base import Precision
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.training.compilation import (
     ROUNDING_TOLERANCES,
@@ -140,8 +140,8 @@ def _facts(task: Pretraining | Supervised, device: torch.device) -> dict[str, ob
     """Return everything that affects the compiled code of an update."""
     spec, plan = task.spec, task.ranks.plan
     return {
-        "model": plain(spec.model),
-        "objective": plain(spec.objective),
+        "model": to_json_value(spec.model),
+        "objective": to_json_value(spec.objective),
         "image_size": spec.data.image_size,
         "precision": spec.precision,
         "microbatch": plan.microbatch,

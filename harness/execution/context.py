@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from harness.core.errors import ConfigError
 
-KILLED = "killed"  # the name of a file that exists once a rehearsal has killed one of its runs on purpose
+KILLED_FILE = "killed"  # the name of a file that exists once a rehearsal has killed one of its runs on purpose
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,12 +57,12 @@ def requested_scratch() -> str:
     return text
 
 
-def online_classifier() -> bool:
+def online_classifier_enabled() -> bool:
     """Return whether HARNESS_ONLINE_CLASSIFIER is 1; the default is 0."""
     return _switched_on("HARNESS_ONLINE_CLASSIFIER")
 
 
-def online_knn() -> bool:
+def online_knn_enabled() -> bool:
     """Return whether HARNESS_ONLINE_KNN is 1; the default is 0."""
     return _switched_on("HARNESS_ONLINE_KNN")
 

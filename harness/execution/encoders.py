@@ -8,29 +8,29 @@ from harness.interop.conventions import EncoderConventions
 from harness.interop.infer_architecture import build_imported_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
-from harness.specs.base import Subject
-from harness.specs.imported import Imported
+from harness.specs.base import EncoderSpec
+from harness.specs.imported import ImportedEncoderSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
 
 def load_encoder(runs: RunsFolder, key: str) -> ResNet:
     """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
-    spec = read_spec(runs, key, Subject)
+    spec = read_spec(runs, key, EncoderSpec)
     if spec.initial_seed is not None:
         torch.manual_seed(spec.initial_seed)
         return build_encoder(spec)
     encoder = build_encoder(spec)
     remedy, sha256 = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again", None
-    if isinstance(spec, Imported):
+    if isinstance(spec, ImportedEncoderSpec):
         remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
     encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / "encoder.safetensors", remedy, sha256))
     return encoder
 
 
-def build_encoder(spec: Subject) -> ResNet:
+def build_encoder(spec: EncoderSpec) -> ResNet:
     """Build the encoder that a spec describes, without loading its weights."""
     # an imported encoder may differ from ours in its architecture, and in how it scales and pads images
-    if isinstance(spec, Imported):
+    if isinstance(spec, ImportedEncoderSpec):
         return build_imported_encoder(spec.encoder, spec.width, EncoderConventions(spec.padding, spec.inputs))
     return ResNet(*spec.architecture)

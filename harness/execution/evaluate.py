@@ -16,26 +16,32 @@ import torch
 from harness.evaluation import knn
 from harness.evaluation.depth import DepthTraining
 from harness.evaluation.detection import DetectionTraining
-from harness.evaluation.feature_cache import FeatureStore
-from harness.evaluation.finetune import Finetuning, saved
+from harness.evaluation.feature_cache import FeatureCache
+from harness.evaluation.finetune import Finetuning, load_finetuned_test
 from harness.evaluation.linear import LinearEvaluation
-from harness.evaluation.logistic import TransferEvaluation
-from harness.evaluation.logistic_regression.solver import fit_path
+from harness.evaluation.logistic import LogisticEvaluation
+from harness.evaluation.logistic_regression.solver import fit_regularisation_path
 from harness.evaluation.seal import Seal
 from harness.evaluation.segmentation import SegmentationTraining
-from harness.evaluation.selection import Candidate, Scores, choose, held_out, names
+from harness.evaluation.selection import (
+    EvaluationResult,
+    ScoredCandidate,
+    candidate_names,
+    choose_and_test,
+    selection_metric,
+)
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
-from harness.specs.base import Subject
-from harness.specs.candidate import candidate
-from harness.specs.choice import Choice
-from harness.specs.depth import Depth
-from harness.specs.detection import Detection
-from harness.specs.finetune import Finetune
-from harness.specs.knn import Knn
-from harness.specs.linear import Linear
-from harness.specs.logistic import Logistic
-from harness.specs.segmentation import Segmentation
+from harness.specs.base import EncoderSpec
+from harness.specs.candidate import as_candidate
+from harness.specs.choice import ChoiceSpec
+from harness.specs.depth import DepthSpec
+from harness.specs.detection import DetectionSpec
+from harness.specs.finetune import FinetuneSpec
+from harness.specs.knn import KnnSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.logistic import LogisticSpec
+from harness.specs.segmentation import SegmentationSpec
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
@@ -45,7 +51,7 @@ from harness.training.compilation import all_ranks_can_compile, compile_encoder
 from harness.training.loop import Diverged
 
 
-def run_linear(run: ActiveRun, _spec: Linear) -> Record:
+def run_linear(run: ActiveRun, _spec: LinearSpec) -> Record:
     """Train and test the classifiers of a linear evaluation that shares its features with no other run."""
     ((_, record),) = run_linear_group([run])
     return record
@@ -67,7 +73,7 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     with ExitStack() as cleanup:
         _share_time(group)
         for run in group:
-            assert isinstance(run.spec, Linear), "only linear evaluations share features"
+            assert isinstance(run.spec, LinearSpec), "only linear evaluations share features"
             task = LinearEvaluation(run.spec, encoder, first.dataset, ranks)
             cleanup.callback(task.close)
             unfinished[run.training(task)] = run, task
@@ -87,45 +93,45 @@ def _share_time(unfinished: Sequence[ActiveRun]) -> None:
         run.observer.share(len(unfinished))
 
 
-def run_knn(run: ActiveRun, spec: Knn) -> Record:
+def run_knn(run: ActiveRun, spec: KnnSpec) -> Record:
     """Choose the number of neighbours, and test it."""
     encoder = load_encoder(run.runs, spec.subject)
-    return run.done(knn.evaluate(spec, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
+    return run.done(knn.evaluate_knn(spec, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
 
 
-def run_logistic(run: ActiveRun, spec: Logistic) -> Record:
+def run_logistic(run: ActiveRun, spec: LogisticSpec) -> Record:
     """Compute the features and fit classifiers to them; if another run has stored the same features, use those."""
     folder, encoder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER, load_encoder(run.runs, spec.subject)
-    store = FeatureStore(folder, encoder, run.dataset, spec.data.image_size, run.ranks, run.observer.note)
-    evaluation = TransferEvaluation(spec, store, fit_path, run.observer)
+    store = FeatureCache(folder, encoder, run.dataset, spec.data.image_size, run.ranks, run.observer.note)
+    evaluation = LogisticEvaluation(spec, store, fit_regularisation_path, run.observer)
     return run.done(evaluation.score(Seal(run.folder)), run.spent(evaluation.total))
 
 
-def run_finetune(run: ActiveRun, spec: Finetune) -> Record:
+def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
     """Train a candidate and score it on the held-out split; save its network if that may later be tested."""
     task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks)
     cost = run.train(task)
     if spec.epochs is not None and run.ranks.plan.rank == 0:
         task.save_network(run.folder / NETWORK_FILE)
-    return run.done(Scores(task.results(), {}), cost)
+    return run.done(EvaluationResult(task.results(), {}), cost)
 
 
-def run_segmentation(run: ActiveRun, spec: Segmentation) -> Record:
+def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:
     """Train a candidate and score it on the held-out split."""
     return run.trained(SegmentationTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
 
 
-def run_detection(run: ActiveRun, spec: Detection) -> Record:
+def run_detection(run: ActiveRun, spec: DetectionSpec) -> Record:
     """Train a detector and test it."""
     return run.trained(DetectionTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
 
 
-def run_depth(run: ActiveRun, spec: Depth) -> Record:
+def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
     """Train a depth network and test it."""
     return run.trained(DepthTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
 
 
-def run_choice(run: ActiveRun, spec: Choice) -> Record:
+def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
     """Select the best candidate and test it. If all candidates have diverged, this run counts as diverged.
 
     With `retrain`, the selection is recorded, and the best candidate is then trained again on the images that
@@ -139,38 +145,42 @@ def run_choice(run: ActiveRun, spec: Choice) -> Record:
     def prepare_test(key: str) -> Callable[[], dict[str, float]]:
         if spec.retrain is None:
             return _load_saved_candidate(run, key)
-        best = candidate(read_spec(run.runs, key)).trained_on(spec.retrain)
+        best = as_candidate(read_spec(run.runs, key)).trained_on(spec.retrain)
         task = CANDIDATE_TRAININGS[best.kind](best, load_encoder(run.runs, best.subject), run.dataset, run.ranks)
         cost.update(run.train(task))
         return lambda: task.scores(spec.data.test)
 
     try:
-        return run.done(choose(spec, candidates, prepare_test, seal, run.ranks), cost)
+        return run.done(choose_and_test(spec, candidates, prepare_test, seal, run.ranks), cost)
     except Diverged as divergence:
         selection = seal.recorded() or {}
         error = f"trained anew on {spec.retrain}, {selection.get('chosen')}: {divergence}"
         return replace(run.record, state="diverged", error=error, selection=selection)
 
 
-def _read_candidates(spec: Choice, runs: RunsFolder) -> list[Candidate]:
+def _read_candidates(spec: ChoiceSpec, runs: RunsFolder) -> list[ScoredCandidate]:
     """Return all candidates with their held-out scores; a diverged candidate has no score."""
     records = [runs.read(key) for key in spec.candidates]
     for key, record in zip(spec.candidates, records, strict=True):
         if record is None or record.state not in FINISHED_STATES:
             raise RuntimeError(f"candidate {key} has not finished; run it first")
-    specs = [candidate(read_spec(runs, key)) for key in spec.candidates]
+    specs = [as_candidate(read_spec(runs, key)) for key in spec.candidates]
     return [
-        Candidate(name, record.key, record.results[held_out(own_spec)] if record.state == "done" else None)
-        for name, own_spec, record in zip(names(specs), specs, filter(None, records), strict=True)
+        ScoredCandidate(
+            name, record.key, record.results[selection_metric(own_spec)] if record.state == "done" else None
+        )
+        for name, own_spec, record in zip(candidate_names(specs), specs, filter(None, records), strict=True)
     ]
 
 
 def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, float]]:
     """Load the network that the fine-tuning `key` has saved, and return a function that tests it."""
-    spec, path = read_spec(run.runs, key, Finetune), run.runs.attempt_folder(key) / NETWORK_FILE
+    spec, path = read_spec(run.runs, key, FinetuneSpec), run.runs.attempt_folder(key) / NETWORK_FILE
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; run `harness retire {key}`, and the next sweep trains it again")
-    return saved(spec, build_encoder(read_spec(run.runs, spec.subject, Subject)), path, run.dataset, run.ranks)
+    return load_finetuned_test(
+        spec, build_encoder(read_spec(run.runs, spec.subject, EncoderSpec)), path, run.dataset, run.ranks
+    )
 
 
 # The runner of each kind of evaluation; harness/specs/kinds.py has the class of its spec.

@@ -23,7 +23,7 @@ from harness.execution.run_observer import RunObserver
 
 CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
 # number of images per split that a rehearsal reads, enough for four updates with the paper's batch of 4096 images
-EXCERPT_IMAGES = 16_384
+REHEARSAL_IMAGES = 16_384
 WAIT_SECONDS = 0.5  # seconds to wait before trying again to lock a copy that another process is making
 
 
@@ -31,14 +31,14 @@ class NoCopyError(Exception):
     """Raised when a file cannot be copied to the node's disk; the message says why."""
 
 
-def dataset_of(name: str, context: RunContext, observer: RunObserver) -> Dataset:
+def open_run_dataset(name: str, context: RunContext, observer: RunObserver) -> Dataset:
     """Open a prepared dataset; if context.scratch is set, read its files from copies in this folder."""
     dataset = open_dataset(name, Path(context.data))
     if context.rehearsal:
-        dataset = replace(dataset, rehearsal_images=EXCERPT_IMAGES)
+        dataset = replace(dataset, rehearsal_images=REHEARSAL_IMAGES)
     if not context.scratch:
         return dataset
-    return replace(dataset, local_copy=Copies(dataset.manifest, Path(context.scratch), observer).nearest)
+    return replace(dataset, local_copy=LocalCopies(dataset.manifest, Path(context.scratch), observer).nearest)
 
 
 def discard_copy(path: Path | None, context: RunContext) -> None:
@@ -47,7 +47,7 @@ def discard_copy(path: Path | None, context: RunContext) -> None:
         path.unlink(missing_ok=True)
 
 
-class Copies:
+class LocalCopies:
     """Copies of a dataset's files on the node's own disk.
 
     Each copy is in a folder that is named after the hash of its content, so that a new version of a file gets a new
@@ -80,14 +80,14 @@ class Copies:
         if not self._scratch.is_dir():
             raise NoCopyError("there is no such folder")
         stated = self._manifest.files[file.name]
-        copy = _private(self._scratch) / self._manifest.dataset / stated["sha256"][:16] / file.name
-        if _whole(copy, stated):
+        copy = _private_folder(self._scratch) / self._manifest.dataset / stated["sha256"][:16] / file.name
+        if _is_complete(copy, stated):
             return copy
         copy.parent.mkdir(parents=True, exist_ok=True)
         with (copy.parent / ".lock").open("w") as lock:
             if not self._alone(lock):
                 return file
-            return copy if _whole(copy, stated) or self._made(file, copy, stated) else file
+            return copy if _is_complete(copy, stated) or self._made(file, copy, stated) else file
 
     def _alone(self, lock: IO[str]) -> bool:
         """Wait while another process makes the copy; return False if a stop is requested first."""
@@ -130,7 +130,7 @@ class Copies:
         return True
 
 
-def _private(scratch: Path) -> Path:
+def _private_folder(scratch: Path) -> Path:
     """Return the oldest folder for copies that only this user can enter; if there is none, create one.
 
     The name ends in random letters, so that no other user can take it first. The time in the name lets processes that
@@ -153,7 +153,7 @@ def _is_private(folder: Path) -> bool:
     return found.st_uid == os.getuid() and not found.st_mode & 0o077 and stat.S_ISDIR(found.st_mode)
 
 
-def _whole(copy: Path, stated: dict[str, Any]) -> bool:
+def _is_complete(copy: Path, stated: dict[str, Any]) -> bool:
     return copy.exists() and copy.stat().st_size == stated["bytes"]
 
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from statistics import fmean
 
-from harness.execution.context import KILLED
+from harness.execution.context import KILLED_FILE
 from harness.execution.run_observer import RunObserver
 from harness.training.loop import TrainingProgress
 
@@ -38,7 +38,7 @@ class RehearsalObserver(RunObserver):
     ) -> None:
         super().__init__(folder, guard, stop_requested, stop_files)
         self._interrupted, self._interrupts = folder.parent / "interrupted", interrupts
-        self._killed = folder.parents[2] / KILLED
+        self._killed = folder.parents[2] / KILLED_FILE
         self._update_began: float | None = None
         self._updates_s: list[float] = []
         self._stalls_s: list[float] = []

@@ -17,20 +17,20 @@ import torch
 
 from harness.config.method_file import METHOD_COPY_NAME
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
-from harness.evaluation.online_knn import online_knn
+from harness.evaluation.online_knn import build_online_knn
 from harness.evaluation.scorer import Scorer, own_accuracy
 from harness.execution.active_run import ActiveRun, start_run
-from harness.execution.companions import join
+from harness.execution.companions import start_companion
 from harness.execution.compile_check import compile_if_verified
 from harness.execution.context import RunContext
 from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import discard_copy
 from harness.execution.progress_file import read_progress
-from harness.execution.run_observer import never_requested
+from harness.execution.run_observer import never_stop
 from harness.methods.own_method import OwnMethod
 from harness.models.resnet import enable_recomputation
-from harness.specs.datasets import find_own
-from harness.specs.pretraining import Pretrain
+from harness.specs.datasets import register_own_datasets
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -40,15 +40,15 @@ from harness.training.precision import prepare_device, run_precision
 from harness.training.pretraining import Pretraining, pretraining_task
 from harness.training.supervised import Supervised
 
-FULL = (errno.ENOSPC, errno.EDQUOT)
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
 
 class DiskFullError(RuntimeError):
     """Raised when the disk is full; the run can resume from its last checkpoint once there is space."""
 
 
-def execute(
-    key: str, context: RunContext, companions: Sequence[str] = (), stop_requested: Callable[[], bool] = never_requested
+def execute_run(
+    key: str, context: RunContext, companions: Sequence[str] = (), stop_requested: Callable[[], bool] = never_stop
 ) -> Record:
     """Execute the run `key` to its end, starting from its last checkpoint if there is one, and return its record.
 
@@ -61,7 +61,7 @@ def execute(
     """
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
-    find_own(Path(context.data))
+    register_own_datasets(Path(context.data))
     runs, begun = RunsFolder(Path(context.runs)), list[ActiveRun]()
     try:
         first = start_run(key, context, stop_requested)
@@ -72,16 +72,16 @@ def execute(
             return first
         begun.append(first)
         for companion in companions:
-            theirs = join(first, companion, stop_requested)
+            theirs = start_companion(first, companion, stop_requested)
             if theirs is not None:
                 begun.append(theirs)
-        return _work(begun, context)
+        return _execute_group(begun, context)
     except DamagedDatasetError as error:
         discard_copy(error.path, context)
         raise
     except OSError as error:
-        if error.errno in FULL:
-            raise _without_space(runs) from error
+        if error.errno in DISK_FULL_ERRNOS:
+            raise _disk_full_error(runs) from error
         raise
     finally:
         for one in begun:
@@ -89,27 +89,27 @@ def execute(
                 one.attempt.release()
 
 
-def _work(begun: Sequence[ActiveRun], context: RunContext) -> Record:
+def _execute_group(begun: Sequence[ActiveRun], context: RunContext) -> Record:
     """Execute all runs in `begun` to their end, and return the record of the first run."""
     ended: dict[str, Record] = {}
     try:
-        with _memory_explained(begun[0]):
-            for one, record in _ends(begun, context):
+        with _explain_out_of_memory(begun[0]):
+            for one, record in _final_records(begun, context):
                 ended[one.record.key] = one.end(record)
     # the run continues later, and the process that finishes it will write the final record
     except (TakenOverError, Stopped):
         raise
     except Exception as error:
-        full = isinstance(error, OSError) and error.errno in FULL
+        full = isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS
         for one in begun:
             if one.attempt is not None and one.record.key not in ended:
-                _fail(one.attempt, _without_space(one.runs) if full else error, traceback.format_exc())
+                _record_failure(one.attempt, _disk_full_error(one.runs) if full else error, traceback.format_exc())
         raise
     return ended[begun[0].record.key]
 
 
 @contextmanager
-def _memory_explained(run: ActiveRun) -> Iterator[None]:
+def _explain_out_of_memory(run: ActiveRun) -> Iterator[None]:
     """Raise DeviceFullError if the GPU is full outside an update: in compilation, augmentation or scoring."""
     try:
         yield
@@ -118,11 +118,11 @@ def _memory_explained(run: ActiveRun) -> Iterator[None]:
         raise loop.DeviceFullError(seen.done if seen else 0, run.ranks) from error
 
 
-def _without_space(runs: RunsFolder) -> DiskFullError:
+def _disk_full_error(runs: RunsFolder) -> DiskFullError:
     return DiskFullError(f"no space is left for {runs.path}; free some, and the same command resumes the run")
 
 
-def _ends(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
+def _final_records(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
     """Yield each run with its final record as soon as the run has ended."""
     first = begun[0]
     prepare_device(run_precision(first.spec), torch.device(context.device))
@@ -131,14 +131,14 @@ def _ends(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[Act
         return
     spec = first.spec
     try:
-        yield first, pretrain(first, spec) if isinstance(spec, Pretrain) else RUNNERS[spec.kind](first, spec)
+        yield first, pretrain(first, spec) if isinstance(spec, PretrainSpec) else RUNNERS[spec.kind](first, spec)
     except Diverged as end:
         yield first, first.diverged(end)
 
 
-def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
+def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     """Pretrain an encoder and save it; return the final record."""
-    knn = online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
+    knn = build_online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
     task = pretraining_task(spec, run.dataset, run.ranks, run.context.online_classifier, knn)
     if isinstance(task, Pretraining) and spec.objective.method is not None:
         task.state.method = OwnMethod(spec.objective, run.runs.run_folder(run.record.key) / METHOD_COPY_NAME)
@@ -156,7 +156,7 @@ def pretrain(run: ActiveRun, spec: Pretrain) -> Record:
     return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost, environment=environment)
 
 
-def _fail(attempt: Attempt, error: Exception, trace: str) -> None:
+def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:
     with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
         (attempt.folder / "traceback.txt").write_text(trace, encoding="utf-8")
         attempt.end(attempt.record.with_end("failed", time.time(), error=f"{type(error).__name__}: {error}"))

@@ -15,15 +15,15 @@ from harness.execution.progress_file import read_progress
 from harness.tracking.metric_log import MetricLog
 from harness.training.loop import TrainingProgress
 
-EVERY_SECONDS = 1.0
+FILE_INTERVAL_S = 1.0
 
 
-def never_requested() -> bool:
+def never_stop() -> bool:
     """Return False; this function is used where nothing can request a stop."""
     return False
 
 
-def unguarded() -> None:
+def skip_takeover_check() -> None:
     """Do nothing, because only the first process of a run checks whether another process has taken over the run."""
 
 
@@ -41,7 +41,7 @@ class RunObserver:
         self,
         folder: Path,
         guard: Callable[[], None],
-        stop_requested: Callable[[], bool] = never_requested,
+        stop_requested: Callable[[], bool] = never_stop,
         stop_files: Collection[str] = (),
         rung_update: int | None = None,
     ) -> None:
@@ -76,7 +76,7 @@ class RunObserver:
         now = time.monotonic()
         if self._first is None:
             self._first = now
-        if now - self._written < EVERY_SECONDS and progress.done != progress.total:
+        if now - self._written < FILE_INTERVAL_S and progress.done != progress.total:
             return
         self._written = now
         self.guard()
@@ -98,7 +98,7 @@ class RunObserver:
 
     def _stop_file_exists(self) -> bool:
         now = time.monotonic()
-        if now - self._looked < EVERY_SECONDS:
+        if now - self._looked < FILE_INTERVAL_S:
             return False
         self._looked = now
         return any(os.path.exists(path) for path in self._stop_files)

@@ -17,11 +17,11 @@ from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError, first_line
 from harness.core.redaction import escape_controls
 from harness.core.signals import StopSignal, print_notice
-from harness.execution.context import RunContext, online_classifier, online_knn, requested_scratch
-from harness.execution.run import DiskFullError, execute
-from harness.specs.base import Run, Spec, Subject, subject_of
-from harness.specs.kinds import spec_from
-from harness.specs.pretraining import Pretrain
+from harness.execution.context import RunContext, online_classifier_enabled, online_knn_enabled, requested_scratch
+from harness.execution.run import DiskFullError, execute_run
+from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
+from harness.specs.kinds import parse_spec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import RunBusyError, find_busy_attempts
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
@@ -29,33 +29,33 @@ from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.precision import prepare_device, run_precision
 
-SPEC_BYTES = 1_000_000  # the largest allowed size of a spec file in bytes; real specs are much smaller
+MAX_SPEC_BYTES = 1_000_000  # the largest allowed size of a spec file in bytes; real specs are much smaller
 
 
-def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) -> int:
+def train_spec_file(spec: Path, device: str, threads: int, home: Path, data: Path | None) -> int:
     """Execute the run that the file `spec` describes and print its results.
 
     If SIGTERM or SIGINT ends the run, it can be resumed.
     """
     try:
-        parsed: Spec = spec_from(json.loads(read_bounded(spec, SPEC_BYTES)))
+        parsed: Spec = parse_spec(json.loads(read_bounded(spec, MAX_SPEC_BYTES)))
     except RecursionError:
         raise ConfigError(f"{spec}: is nested too deeply") from None
     # the file cannot be read, is too large, or is not valid JSON or a valid spec
     except (OSError, ValueError) as error:
         raise ConfigError(f"{spec}: {error}") from None
-    if isinstance(parsed, Pretrain) and parsed.objective.method is not None:
+    if isinstance(parsed, PretrainSpec) and parsed.objective.method is not None:
         read_method_copy(spec.with_name(METHOD_COPY_NAME), parsed.objective.method.sha256)
     runs = RunsFolder(home.resolve() / "runs")
-    _check(spec, parsed, device, runs)
+    _check_runnable(spec, parsed, device, runs)
     context = RunContext(
         runs=str(runs.path),
         data=str((data or home / "data").resolve()),
         commit=os.environ.get("HARNESS_COMMIT", "unknown"),
         threads=threads,
         device=device,
-        online_classifier=online_classifier(),
-        online_knn=online_knn(),
+        online_classifier=online_classifier_enabled(),
+        online_knn=online_knn_enabled(),
         scratch=requested_scratch(),
     )
     key = write_spec(runs, parsed)
@@ -64,7 +64,7 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
     )  # wait until it is clear whether another process is still working on the run
     with StopSignal() as notice:
         try:
-            record = execute(key, context, stop_requested=notice.is_requested)
+            record = execute_run(key, context, stop_requested=notice.is_requested)
         except Stopped as end:
             print_notice(f"{end}; progress is saved, and the same command resumes from there")
             return notice.exit_code
@@ -78,14 +78,14 @@ def train(spec: Path, device: str, threads: int, home: Path, data: Path | None) 
     return 0
 
 
-def _check(path: Path, spec: Spec, device: str, runs: RunsFolder) -> None:
+def _check_runnable(path: Path, spec: Spec, device: str, runs: RunsFolder) -> None:
     """Raise ConfigError if the run cannot succeed, before any file is written."""
-    if not isinstance(spec, Run):
+    if not isinstance(spec, RunSpec):
         which = "imported" if spec.kind == "imported" else "untrained"
         raise ConfigError(
             f"{path}: an {which} encoder needs no training; give the spec of a pretraining or an evaluation"
         )
-    subject = subject_of(spec)
+    subject = subject_key(spec)
     for key in spec.needs:
         record = runs.read(key)
         if key != subject and (record is None or record.state not in FINISHED_STATES):
@@ -106,5 +106,8 @@ def _check_encoder(path: Path, subject: str, runs: RunsFolder) -> None:
     """
     if (runs.attempt_folder(subject) / "encoder.safetensors").exists():
         return
-    if not (runs.run_folder(subject) / "spec.json").exists() or read_spec(runs, subject, Subject).initial_seed is None:
+    if (
+        not (runs.run_folder(subject) / "spec.json").exists()
+        or read_spec(runs, subject, EncoderSpec).initial_seed is None
+    ):
         raise ConfigError(f"{path}: evaluates {subject}, which has no encoder in {runs.path}; train it first")

@@ -17,11 +17,11 @@ from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import CENTRE_CROP_FRACTION
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
-from harness.specs.base import Spec, Subject, subject_of
+from harness.specs.base import EncoderSpec, Spec, subject_key
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.imported import Imported
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
@@ -92,10 +92,12 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     if not (runs.run_folder(key) / "spec.json").exists():
         raise ConfigError(f"there is no run {key} in {runs.path} yet; `harness status` shows the progress of all runs")
     spec: Spec = read_spec(runs, key)
-    if not isinstance(spec, Subject):
-        raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_of(spec)}")
+    if not isinstance(spec, EncoderSpec):
+        raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_key(spec)}")
     encoder, width, norm = spec.architecture
-    conventions = EncoderConventions(spec.padding, spec.inputs) if isinstance(spec, Imported) else TORCH_CONVENTIONS
+    conventions = (
+        EncoderConventions(spec.padding, spec.inputs) if isinstance(spec, ImportedEncoderSpec) else TORCH_CONVENTIONS
+    )
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {
         "key": key,
@@ -107,8 +109,8 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
         "channels": "RGB",
         "mean": IMAGENET_MEAN if normalised else (0.0, 0.0, 0.0),
         "std": IMAGENET_STD if normalised else (1.0, 1.0, 1.0),
-        "image_size": spec.data.image_size if isinstance(spec, Pretrain) else None,
-        "spec": plain(spec),
+        "image_size": spec.data.image_size if isinstance(spec, PretrainSpec) else None,
+        "spec": to_json_value(spec),
     }
 
 

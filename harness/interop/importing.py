@@ -22,8 +22,8 @@ from harness.interop.simclr import read_simclr_encoder
 from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, is_tensorflow_checkpoint
 from harness.interop.torch_files import read_safetensors, read_state_dict
 from harness.models.tensor_files import save_tensors, tensors_sha256
-from harness.specs.imported import Imported
-from harness.specs.run_key import plain, run_key
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -44,7 +44,7 @@ def import_encoder(file: Path, name: str, runs: RunsFolder, commit: str, say: Ca
         encoder, width, state = match_resnet(tensors)
     except ArchitectureMismatchError as error:
         raise ConfigError(f"{file}: {error}") from None
-    spec = Imported(
+    spec = ImportedEncoderSpec(
         kind="imported",
         encoder=encoder,
         width=width,
@@ -91,10 +91,10 @@ def _read_tensorflow(path: Path) -> tuple[dict[str, Tensor], EncoderConventions,
     return tensors, SIMCLR_CONVENTIONS, source
 
 
-def _write_declaration(name: str, spec: Imported, source: Mapping[str, str]) -> Path:
+def _write_declaration(name: str, spec: ImportedEncoderSpec, source: Mapping[str, str]) -> Path:
     """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
     path = folder_for_kind("imported") / f"{name}.yaml"
-    own = {key: value for key, value in plain(spec).items() if key != "kind"}
+    own = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
     if path.exists():
         known = read_yaml(path).data
         if {key: known.get(key) for key in own} != own:
@@ -110,7 +110,7 @@ def _write_declaration(name: str, spec: Imported, source: Mapping[str, str]) -> 
 
 
 def _store_as_run(
-    spec: Imported, state: dict[str, Tensor], source: Mapping[str, str], runs: RunsFolder, commit: str
+    spec: ImportedEncoderSpec, state: dict[str, Tensor], source: Mapping[str, str], runs: RunsFolder, commit: str
 ) -> None:
     started = time.time()
     key = write_spec(runs, spec)
@@ -119,7 +119,7 @@ def _store_as_run(
         key=key,
         kind=spec.kind,
         state="running",
-        spec=plain(spec),
+        spec=to_json_value(spec),
         commit=commit,
         environment={"imported": dict(source)},
         started_unix_s=started,

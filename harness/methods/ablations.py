@@ -19,7 +19,7 @@ from torch.nn import functional as F
 from harness.methods.byol import l2_normalize
 from harness.methods.raft import align_loss
 from harness.methods.simclr import infonce_loss
-from harness.specs.pretraining import Objective
+from harness.specs.pretraining import ObjectiveSpec
 
 VARIANCE_EPSILON = (
     1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
@@ -27,7 +27,7 @@ VARIANCE_EPSILON = (
 
 
 def pair_loss(
-    objective: Objective,
+    objective: ObjectiveSpec,
     predictions: tuple[Tensor, Tensor],
     targets: tuple[Tensor, Tensor],
     *,

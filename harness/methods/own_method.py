@@ -13,13 +13,13 @@ from torch import Tensor
 
 from harness.config.method_file import check_required_packages, read_method_copy
 from harness.core.errors import ConfigError, first_line
-from harness.specs.pretraining import Objective
+from harness.specs.pretraining import ObjectiveSpec
 
 
 class OwnMethod:
     """The loss of a user's own method; `path` is the copy of the method's file in the folder of the run."""
 
-    def __init__(self, objective: Objective, path: Path) -> None:
+    def __init__(self, objective: ObjectiveSpec, path: Path) -> None:
         assert objective.method is not None, "built-in losses have no file"
         self._path, self._settings = path, objective.settings
         self._with_targets = objective.predictor or objective.target != "online"

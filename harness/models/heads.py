@@ -54,13 +54,13 @@ def _linear(inputs: int, outputs: int, *, bias: bool) -> nn.Linear:
 
 
 if TYPE_CHECKING:
-    from harness.specs.pretraining import Model
+    from harness.specs.pretraining import ModelSpec
 
 
 class EncoderWithProjector(nn.Module):
     """The encoder f and the projector g. The representation is y = f(x), and the projection is z = g(y)."""
 
-    def __init__(self, model: Model) -> None:
+    def __init__(self, model: ModelSpec) -> None:
         super().__init__()
         self.encoder = ResNet(model.encoder, model.width, model.norm)
         self.projector = MLP(self.encoder.features, model.projector, norm=model.norm, output_norm=model.output_norm)
@@ -87,14 +87,14 @@ class Classifier(nn.Module):
         return logits
 
 
-def build_classifier(model: Model, classes: int) -> Classifier:
+def build_classifier(model: ModelSpec, classes: int) -> Classifier:
     """Build a classifier with a new encoder."""
     network = Classifier(ResNet(model.encoder, model.width, model.norm), classes)
     scale_weights(network, model.initial_scale)
     return network
 
 
-def build_predictor(model: Model) -> MLP | None:
+def build_predictor(model: ModelSpec) -> MLP | None:
     """Build the predictor q, which predicts target projections from online projections.
 
     Return None if the model has no predictor.

@@ -9,8 +9,8 @@ from functools import cache
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import project_root
 from harness.planning.machines import Machine
-from harness.specs.base import Run, Spec
-from harness.specs.costs import Costs, EncoderCost, Form, UncountedError
+from harness.specs.base import RunSpec, Spec
+from harness.specs.costs import CostTable, EncoderCost, MissingCostError, WorkloadShape
 
 
 @dataclass(frozen=True)
@@ -29,9 +29,9 @@ class MachineSpeeds:
     """The machine for which a plan is computed, and its measured speed for each kind of run, encoder and image size."""
 
     machine: Machine
-    measured: Mapping[Form, Speed] = field(default_factory=dict)
+    measured: Mapping[WorkloadShape, Speed] = field(default_factory=dict)
 
-    def speed(self, form: Form) -> Speed:
+    def speed(self, form: WorkloadShape) -> Speed:
         return self.measured.get(form) or Speed(self.machine.assumed_tflops, 0)
 
 
@@ -43,7 +43,7 @@ class RunCost:
     more.
     """
 
-    form: Form
+    form: WorkloadShape
     flops: float
     device_hours: float
     temporary_bytes: int
@@ -57,12 +57,12 @@ class RunCost:
 
 
 @cache
-def read_network_costs() -> Costs:
+def read_network_costs() -> CostTable:
     """Read experiments/costs.yaml; a test compares the numbers in this file with the real networks."""
-    return document_to_dataclass(Costs, read_yaml(project_root() / "experiments" / "costs.yaml"))
+    return document_to_dataclass(CostTable, read_yaml(project_root() / "experiments" / "costs.yaml"))
 
 
-def _count_encoder_cost(form: Form) -> None:
+def _count_encoder_cost(form: WorkloadShape) -> None:
     """Add an encoder at an image size to `costs()`, after counting the operations of the network with torch.
 
     experiments/costs.yaml lacks most imported encoders, and image sizes that only the user's own sweeps have.
@@ -89,7 +89,7 @@ def _count_encoder_cost(form: Form) -> None:
     )
 
 
-def estimate_cost(spec: Run, others: Mapping[str, Spec], scale: MachineSpeeds) -> RunCost:
+def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], scale: MachineSpeeds) -> RunCost:
     """Return the cost of a run.
 
     For an evaluation, `others` must contain the spec of the evaluated encoder. If the run trains the best of several
@@ -97,7 +97,7 @@ def estimate_cost(spec: Run, others: Mapping[str, Spec], scale: MachineSpeeds) -
     """
     try:
         done = spec.work(read_network_costs(), others)
-    except UncountedError as missing:
+    except MissingCostError as missing:
         _count_encoder_cost(missing.form)
         done = spec.work(read_network_costs(), others)
     per_hour = scale.speed(done.form).tflops * 1e12 * 3600

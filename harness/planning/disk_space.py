@@ -8,7 +8,7 @@ from itertools import accumulate
 
 from harness.planning.plan import PlannedRun
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, simulate_schedule
-from harness.specs.base import subject_of
+from harness.specs.base import subject_key
 
 
 def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:
@@ -36,4 +36,4 @@ def peak_disk_bytes(todo: Sequence[PlannedRun], cluster: GpuAllocation = SINGLE_
 
 def _deleted_after(run: PlannedRun) -> str | None:
     """Return the key of the run or encoder after whose last use the files of a run are deleted; None if they remain."""
-    return run.key if run.spec.compared else subject_of(run.spec) if run.spec.caches else None
+    return run.key if run.spec.compared else subject_key(run.spec) if run.spec.caches else None

@@ -8,7 +8,7 @@ from dataclasses import replace
 from harness.planning.cost_model import read_network_costs
 from harness.planning.memory_model import peak_gpu_bytes
 from harness.planning.plan import Plan, PlannedRun
-from harness.specs.base import SCORED
+from harness.specs.base import INFERENCE_BATCH
 
 # An A100 executes an update with SMALL_UPDATE_FLOPS operations in about 50 ms, and is idle for much of this time.
 # The activations of a smaller update take at most 4 GB, a quarter of the memory of the smallest GPU in use.
@@ -29,7 +29,7 @@ def is_small_run(run: PlannedRun, planned: Mapping[str, PlannedRun]) -> bool:
         return all(is_small_run(planned[key], planned) for key in run.spec.repeats)
     if not run.spec.updates:
         _, forward = read_network_costs().encoder(run.cost.form)
-        return SCORED * 2.0 * forward < SMALL_PASS_FLOPS
+        return INFERENCE_BATCH * 2.0 * forward < SMALL_PASS_FLOPS
     return run.cost.flops / run.spec.updates < SMALL_UPDATE_FLOPS
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from harness.planning.cost_model import read_network_costs
-from harness.specs.base import Run, Spec
+from harness.specs.base import RunSpec, Spec
 
 CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
 
 
-def peak_gpu_bytes(spec: Run, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+def peak_gpu_bytes(spec: RunSpec, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
     """Return the largest amount of memory in bytes that a run needs on each of its GPUs.
 
     `others` must contain the same specs as in a call of `cost`. The prediction is for updates that are not compiled.

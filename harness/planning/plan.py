@@ -11,7 +11,7 @@ from typing import Literal
 
 from harness.config.expanded_table import ExpandedTable
 from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
-from harness.specs.base import Run, Spec, Subject, subject_of
+from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import code_has_changed
@@ -31,7 +31,7 @@ class PlannedRun:
     """
 
     key: str
-    spec: Run
+    spec: RunSpec
     status: RunStatus
     cells: tuple[str, ...]
     seed: int
@@ -79,7 +79,7 @@ class Plan:
 
     profile: str
     runs: tuple[PlannedRun, ...]
-    subjects: dict[str, Subject]
+    subjects: dict[str, EncoderSpec]
     runs_before_sharing: int  # the number of runs if no two table cells shared a run
     speeds: MachineSpeeds
 
@@ -146,8 +146,8 @@ class Plan:
 
 def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, scale: MachineSpeeds) -> Plan:
     """Combine the runs of several tables, and find the state and cost of each run."""
-    specs: dict[str, Run] = {}
-    subjects: dict[str, Subject] = {}
+    specs: dict[str, RunSpec] = {}
+    subjects: dict[str, EncoderSpec] = {}
     cells: dict[str, list[str]] = {}
     runs_before_sharing = 0
     for expansion in expansions:
@@ -189,7 +189,7 @@ def _read_status_and_record(
     """Return the state of a run, and the record from which it was read."""
     try:
         record = runs.read(key)
-        subject = subject_of(spec)
+        subject = subject_key(spec)
         measured = runs.read(subject) if subject is not None and record is None else None
     except RecordError:
         return "unreadable", None

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.config.site_settings import SiteSetting, data_folder, experiments_folder, home_folder, read_site_settings
 from harness.core.errors import ConfigError
-from harness.execution.context import online_classifier, online_knn
+from harness.execution.context import online_classifier_enabled, online_knn_enabled
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 
 MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
@@ -70,8 +70,8 @@ def read_site() -> Site:
         workers=_parse_count(values.get("workers")),
         threads=_parse_count(values.get("threads")),
         gpu_share=_parse_gpu_share(values.get("gpu_share")),
-        online_classifier=online_classifier(),
-        online_knn=online_knn(),
+        online_classifier=online_classifier_enabled(),
+        online_knn=online_knn_enabled(),
         scratch=_parse_scratch(values.get("scratch")),
     )
 

@@ -10,24 +10,24 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
 from harness.planning.cost_model import Speed, read_network_costs
 from harness.planning.machines import Machine
-from harness.specs.base import Run, subject_of
-from harness.specs.costs import Form, Work
-from harness.specs.kinds import spec_from
+from harness.specs.base import RunSpec, subject_key
+from harness.specs.costs import Workload, WorkloadShape
+from harness.specs.kinds import parse_spec
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import read_spec
 
 
-def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
-    """Return the speed of a machine for each `Form`, which is a combination of kind of run, encoder and image size.
+def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
+    """Return the speed of a machine for each `WorkloadShape`, which is a combination of kind of run, encoder and image size.
 
-    The speed is the number of operations of all finished runs with the same `Form`, divided by their device time.
-    Device time includes reading images. If no run with the same `Form` has finished, the speed that a rehearsal
+    The speed is the number of operations of all finished runs with the same `WorkloadShape`, divided by their device time.
+    Device time includes reading images. If no run with the same `WorkloadShape` has finished, the speed that a rehearsal
     measured is used. Without a rehearsal, the speed is that of the trial updates by which a run decides whether to
     compile its networks. Records that are damaged, or whose operations cannot be counted, are skipped; the plan reports
     damaged records elsewhere.
     """
-    spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
+    spent: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
@@ -53,17 +53,17 @@ def _fraction_after_first_update(record: Record) -> float:
     return 1 - record.cost.get("first_update_s", 0.0) / record.cost["wall_s"]
 
 
-def _mean_speeds(spent: Mapping[Form, Sequence[tuple[float, float]]]) -> dict[Form, Speed]:
-    """Return the speed for each `Form`, given the operations and device-seconds of every measured run."""
+def _mean_speeds(spent: Mapping[WorkloadShape, Sequence[tuple[float, float]]]) -> dict[WorkloadShape, Speed]:
+    """Return the speed for each `WorkloadShape`, given the operations and device-seconds of every measured run."""
     return {
         form: Speed(sum(flops for flops, _ in one) / sum(seconds for _, seconds in one) / 1e12, len(one))
         for form, one in spent.items()
     }
 
 
-def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
+def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
     """Return the speeds measured in a rehearsal, without start-up, which takes most of a short run's time."""
-    spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
+    spent: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
@@ -73,25 +73,25 @@ def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
                 continue
             done = _recorded_work(record, runs)
             devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
-            flops = done.flops / read_spec(runs, key, Run).updates
+            flops = done.flops / read_spec(runs, key, RunSpec).updates
             spent[done.form].append((flops, record.cost["update_s"] * devices))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
     return _mean_speeds(spent)
 
 
-def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[Form, Speed]:
+def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
     """Return the speeds of the trial updates that harness/execution/compile_check.py has stored.
 
     The speed of compiled updates is used only if they gave the same numbers as updates that are not compiled.
     """
-    spent: defaultdict[Form, list[tuple[float, float]]] = defaultdict(list)
+    spent: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for path in sorted((runs.path.parent / UPDATE_CHECKS_FOLDER).glob("*.json")):
         try:
             told = json.loads(path.read_text(encoding="utf-8"))
             if told["facts"]["device"] not in machine.reported:
                 continue
-            done = read_spec(runs, told["run"], Run).work(read_network_costs(), {})
+            done = read_spec(runs, told["run"], RunSpec).work(read_network_costs(), {})
             usable = ("plain_update_s", "compiled_update_s") if told["agrees"] else ("plain_update_s",)
             update_s = min(told["found"][name] for name in usable)
             spent[done.form].append((done.flops / told["updates"], update_s * told["facts"]["world"]))
@@ -120,9 +120,9 @@ def _devices_per_worker(record: Record) -> float:
     return float(record.environment.get(amount, 1))
 
 
-def _recorded_work(record: Record, runs: RunsFolder) -> Work:
-    spec = spec_from(record.spec, Run)
-    subject = subject_of(spec)
+def _recorded_work(record: Record, runs: RunsFolder) -> Workload:
+    spec = parse_spec(record.spec, RunSpec)
+    subject = subject_key(spec)
     return spec.work(
         read_network_costs(), {key: read_spec(runs, key) for key in (subject, *spec.repeats) if key is not None}
     )

@@ -15,7 +15,7 @@ from harness.planning.gpus import ClusterGpus
 from harness.planning.memory_model import peak_gpu_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
 from harness.planning.wall_time import GpuAllocation, wall_hours
-from harness.specs.base import SCORED, Spec
+from harness.specs.base import INFERENCE_BATCH, Spec
 from harness.training.batch_plan import BatchPlan, BatchPlanError
 
 CONVERGENCE_RATIO = 0.99  # the search for the best numbers of GPUs stops when a round saves less than 1 % of the time
@@ -160,7 +160,7 @@ def _counts_fitting_memory(
 def _possible_worker_counts(run: PlannedRun, specs: Mapping[str, Spec], gpus: int) -> list[int]:
     """Return all numbers of GPUs, up to `gpus`, among which the batch of a run can be divided into equal parts."""
     spec = run.spec.trained(specs)
-    return _counts_dividing_batch(spec.update_batch or SCORED, spec.statistics_batch or 1, gpus)
+    return _counts_dividing_batch(spec.update_batch or INFERENCE_BATCH, spec.statistics_batch or 1, gpus)
 
 
 @cache

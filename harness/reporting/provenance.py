@@ -10,7 +10,7 @@ from urllib.parse import quote, urlsplit
 
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.tables.table import Table
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.results import Results, mlflow_run_url
 from harness.tracking.store import TrackedRun
@@ -33,7 +33,7 @@ def collect_provenance(
     distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
     runs = {}
     for key, spec in specs.items():
-        shared = {name: value for name, value in plain(spec).items() if name not in PER_RUN_SETTINGS}
+        shared = {name: value for name, value in to_json_value(spec).items() if name not in PER_RUN_SETTINGS}
         place = distinct.setdefault(json.dumps(shared, sort_keys=True), len(distinct))
         state = "needs no run" if getattr(spec, "initial_seed", None) is not None else "pending"
         facts = {"kind": spec.kind, "spec": place, "state": state, "share": run_progress.get(key)}

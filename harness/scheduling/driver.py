@@ -27,7 +27,7 @@ from harness.scheduling.head_liveness import HEAD_TIMEOUT_S, HeadMonitor, head_l
 from harness.scheduling.nodes import exclude_node, usable_nodes
 from harness.scheduling.ray_cluster import connect_and_check_nodes
 from harness.scheduling.versions import package_versions
-from harness.specs.base import subject_of
+from harness.specs.base import subject_key
 from harness.tracking.attempt import end_dead_attempt
 from harness.tracking.garbage_collection import delete_features
 from harness.tracking.git_commit import current_commit
@@ -230,7 +230,7 @@ def _satisfied_dependencies(plan: Plan) -> set[str]:
 def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
-        key = subject_of(run.spec) or ""
+        key = subject_key(run.spec) or ""
         imported = key in plan.subjects and plan.subjects[key].imported
         if imported and not (runs.attempt_folder(key) / "encoder.safetensors").exists():
             remedy = "import its file again with `harness import`, under the name that the table uses"

@@ -17,7 +17,7 @@ from harness.scheduling.capacity import ClusterCapacity, NodeResources, WorkerSl
 from harness.scheduling.demand import ResourceDemand, describe_demand
 from harness.scheduling.nodes import node_label_selector
 from harness.scheduling.retries import RetryCounter
-from harness.specs.base import subject_of
+from harness.specs.base import subject_key
 from harness.tracking.record import FINISHED_STATES
 
 if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
@@ -225,7 +225,7 @@ class Scheduler(Searcher):
 
     def _drop_evaluations(self, key: str) -> set[str]:
         """Do not start the runs that evaluate the encoder of a run; return their keys."""
-        dropped = {other.key for other in self._waiting if subject_of(other.spec) == key}
+        dropped = {other.key for other in self._waiting if subject_key(other.spec) == key}
         self._waiting = [other for other in self._waiting if other.key not in dropped]
         return dropped
 

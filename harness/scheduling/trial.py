@@ -17,7 +17,7 @@ from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
 from ray.train.v2.api.exceptions import TrainingFailedError
 
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.failures import (
     PlacementError,
@@ -88,7 +88,7 @@ def _run_single_worker(config: dict[str, Any], context: RunContext, demand: Reso
 def _attempt_run(config: dict[str, Any], context: RunContext) -> str:
     """Execute the run and return its final state, ELSEWHERE if another process executes it, or STOPPED after a stop."""
     try:
-        return execute(config["key"], context, config["companions"]).state
+        return execute_run(config["key"], context, config["companions"]).state
     except RunBusyError:
         return RUNNING_ELSEWHERE
     except Stopped:
@@ -147,4 +147,4 @@ def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunC
 def _train_worker(config: dict[str, Any]) -> str:
     """Execute a run together with other processes; an error in the first process ends the others too."""
     context = replace(RunContext(**config["context"]), device=str(ray.train.torch.get_device()))
-    return execute(config["key"], _bind_to_node(context), config["companions"]).state
+    return execute_run(config["key"], _bind_to_node(context), config["companions"]).state

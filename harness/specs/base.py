@@ -10,20 +10,29 @@ from collections.abc import Mapping
 from dataclasses import Field, field, replace
 from typing import Any, ClassVar, Literal, NamedTuple, Self, TypeVar
 
-from harness.specs.costs import KEPT, PARAMETER_BYTES, SCORED_MAPS, Costs, Form, Network, Work, passing
+from harness.specs.costs import (
+    ACTIVATION_FRACTIONS,
+    INFERENCE_MAPS,
+    PARAMETER_BYTES,
+    CostTable,
+    NetworkCost,
+    Workload,
+    WorkloadShape,
+    transient_bytes,
+)
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import EvaluationData
 
 S = TypeVar("S")
-Norm = Literal["batch", "group"]
+NormType = Literal["batch", "group"]
 # the number of images in each forward pass of runs that train nothing
-SCORED = 256
+INFERENCE_BATCH = 256
 # a rehearsal, which is a short test of a table's runs, executes this many updates of each training
-FEW_UPDATES = 8
+REHEARSED_UPDATES = 8
 # harness/training/precision.py explains what each precision means
 Precision = Literal["float32", "tf32", "bfloat16", "float64"]
 # the precisions for networks that cannot compute in bfloat16 or float64
-Products = Literal["float32", "tf32"]
+Float32Precision = Literal["float32", "tf32"]
 
 
 def neutral(value: Any) -> Any:
@@ -34,7 +43,7 @@ def neutral(value: Any) -> Any:
     return field(default=value, metadata={"neutral": value})
 
 
-class Features(NamedTuple):
+class SharedFeatures(NamedTuple):
     """The settings that determine on which image features an evaluation trains, and in which order it uses them."""
 
     encoder: str  # the key of the run that trained the encoder
@@ -66,13 +75,13 @@ class Spec:
         return self
 
 
-class Subject(Spec):
+class EncoderSpec(Spec):
     """An encoder that can be evaluated: pretrained by this project, untrained, or imported from another project."""
 
     imported: ClassVar[bool] = False
 
     @property
-    def architecture(self) -> tuple[str, int, Norm]:
+    def architecture(self) -> tuple[str, int, NormType]:
         """Return the name and width of the encoder, and whether it uses batch norm or group norm."""
         raise NotImplementedError
 
@@ -83,10 +92,10 @@ class Subject(Spec):
 
     def seeded(self, seed: int) -> Self:
         """Return the spec of the same encoder with another seed."""
-        return changed(self, seed=seed)
+        return replace_settings(self, seed=seed)
 
 
-class Run(Spec):
+class RunSpec(Spec):
     """The settings of a run, and the facts about it that are needed for planning."""
 
     # the dataset and its splits; the type depends on the kind of run, but always has the fields `dataset`, `stand_in`
@@ -111,10 +120,10 @@ class Run(Spec):
         """Return the keys of all compared runs if this run repeats the best of them, and otherwise an empty tuple."""
         return ()
 
-    def trained(self, others: Mapping[str, Spec]) -> Run:
+    def trained(self, others: Mapping[str, Spec]) -> RunSpec:
         """Return the run that contains the settings of the training: this run, or the first run in `repeats`."""
         run = others[self.repeats[0]] if self.repeats else self
-        assert isinstance(run, Run), "`repeats` must contain only runs"
+        assert isinstance(run, RunSpec), "`repeats` must contain only runs"
         return run
 
     @property
@@ -140,14 +149,14 @@ class Run(Spec):
         """Return the name of the split or list of images on which the run trains."""
         raise NotImplementedError
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of the run, and the disk space that it needs.
 
         `others` must contain the specs of the encoder that is evaluated, and of the runs in `repeats`.
         """
         raise NotImplementedError
 
-    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the bytes of memory that the run needs on each of `workers` GPUs.
 
         `recomputes` says whether a pretraining computes activations a second time in the backward pass, to save memory.
@@ -156,7 +165,7 @@ class Run(Spec):
         raise NotImplementedError
 
     @property
-    def features(self) -> Features | None:
+    def features(self) -> SharedFeatures | None:
         """Return a description of the image features on which the run trains; None if no other run can use them.
 
         Evaluations that train on the same features run together, so that the encoder computes these features only once.
@@ -164,14 +173,14 @@ class Run(Spec):
         return None
 
 
-class Evaluation(Run):
+class EvaluationSpec(RunSpec):
     """An evaluation of the encoder whose key is `subject`; only some subclasses change the encoder's weights."""
 
     subject: str
     data: EvaluationData
 
     def condition(self) -> Spec:
-        return changed(self, subject="").canonical()
+        return replace_settings(self, subject="").canonical()
 
     @property
     def needs(self) -> tuple[str, ...]:
@@ -181,19 +190,21 @@ class Evaluation(Run):
     def image_list(self) -> str:
         return self.data.train
 
-    def form(self, others: Mapping[str, Spec], image_size: int) -> Form:
+    def form(self, others: Mapping[str, Spec], image_size: int) -> WorkloadShape:
         subject = others[self.subject]
-        assert isinstance(subject, Subject), "`subject` must be the key of an encoder"
+        assert isinstance(subject, EncoderSpec), "`subject` must be the key of an encoder"
         encoder, width, _ = subject.architecture
-        return Form(self.kind, f"{encoder}_x{width}", image_size)
+        return WorkloadShape(self.kind, f"{encoder}_x{width}", image_size)
 
-    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         form = self.work(costs, others).form
-        images = self.update_batch / workers or SCORED
-        return PARAMETER_BYTES * costs.encoders[form.encoder].parameters + images * passing(form, SCORED_MAPS)
+        images = self.update_batch / workers or INFERENCE_BATCH
+        return PARAMETER_BYTES * costs.encoders[form.encoder].parameters + images * transient_bytes(
+            form, INFERENCE_MAPS
+        )
 
 
-class Tuning(Evaluation):
+class EndToEndSpec(EvaluationSpec):
     """An evaluation that trains the encoder, together with new layers, for `steps` updates of `batch` images."""
 
     steps: int | None
@@ -231,11 +242,11 @@ class Tuning(Evaluation):
         """Return how many images a training on this split processes; an image that is processed twice counts twice."""
         return int(self.updates) * self.batch
 
-    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         """Return the size and cost of the network that is trained."""
         raise NotImplementedError
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of a training, and the disk space that it needs.
 
         Each training image counts as three forward passes, because a backward pass takes as long as two forward passes.
@@ -243,20 +254,20 @@ class Tuning(Evaluation):
         """
         form, parameters, forward = self.network(costs, others)
         images = 3 * self.images(self.data.train) + DATASETS[self.data.dataset].images(self.scored)
-        return Work(form, 2.0 * images * forward, PARAMETER_BYTES * self.copies * parameters)
+        return Workload(form, 2.0 * images * forward, PARAMETER_BYTES * self.copies * parameters)
 
-    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         done = self.work(costs, others)
-        kept = costs.kept(done.form) * KEPT[self.precision] * self.kept
-        image = passing(done.form) + kept
+        kept = costs.kept(done.form) * ACTIVATION_FRACTIONS[self.precision] * self.kept
+        image = transient_bytes(done.form) + kept
         # a checkpoint contains everything that training keeps in memory besides activations
         return done.temporary_bytes / 2 + image * self.batch / workers
 
     def shortened(self) -> Self:
-        return changed(self, steps=FEW_UPDATES)
+        return replace_settings(self, steps=REHEARSED_UPDATES)
 
 
-class Declaration:
+class EvaluationConfig:
     """The content of a file in experiments/evaluations: an evaluation, or several of which the best is selected."""
 
     def canonical(self) -> Self:
@@ -265,17 +276,17 @@ class Declaration:
     def check(self) -> None:
         """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
 
-    def of(self, subject: str, seed: int) -> tuple[Run, tuple[Run, ...]]:
+    def of(self, subject: str, seed: int) -> tuple[RunSpec, tuple[RunSpec, ...]]:
         """Return the evaluation of the encoder `subject`, and the runs from which this evaluation selects the best."""
-        assert isinstance(self, Run), "a declaration that is not a run must override this method"
-        return changed(self, subject=subject, **({"seed": seed} if hasattr(self, "seed") else {})), ()
+        assert isinstance(self, RunSpec), "a declaration that is not a run must override this method"
+        return replace_settings(self, subject=subject, **({"seed": seed} if hasattr(self, "seed") else {})), ()
 
 
-def subject_of(spec: Spec) -> str | None:
+def subject_key(spec: Spec) -> str | None:
     """Return the key of the encoder that a run evaluates; None if the run is no evaluation."""
     return getattr(spec, "subject", None)
 
 
-def changed(spec: S, **values: Any) -> S:
+def replace_settings(spec: S, **values: Any) -> S:
     """Return a copy of a spec in which the given settings have new values."""
     return replace(spec, **values)  # type: ignore[type-var]  # every spec is a dataclass

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import ClassVar, Self
 
-from harness.specs.base import Spec, Tuning, changed
+from harness.specs.base import EndToEndSpec, Spec, replace_settings
 
 
-class CandidateSpec(Tuning):
+class CandidateSpec(EndToEndSpec):
     """Trains one of several candidate networks, and scores it on held-out images, but not on test images.
 
     A run of the kind `choice` then selects the best of these networks, and tests it.
@@ -26,9 +26,9 @@ class CandidateSpec(Tuning):
 
     def trained_on(self, images: str) -> Self:
         """Return a copy of these settings with another split or list of training images."""
-        return changed(self, data=changed(self.data, train=images))
+        return replace_settings(self, data=replace_settings(self.data, train=images))
 
 
-def candidate(spec: Spec) -> CandidateSpec:
+def as_candidate(spec: Spec) -> CandidateSpec:
     assert isinstance(spec, CandidateSpec), "a run of the kind `choice` can compare only runs that are candidates"
     return spec

@@ -8,14 +8,14 @@ from typing import Any
 
 from harness.core.from_dict import StructureError
 from harness.specs.datasets import DATASETS, RecordType
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 
 
-def check_view(view: View, key: str) -> None:
+def check_view(view: ViewSpec, key: str) -> None:
     for name in ("flip", "jitter", "grayscale", "blur", "solarize"):
-        within(getattr(view, name), 1.0, f"{key}.{name}")
+        check_within(getattr(view, name), 1.0, f"{key}.{name}")
     for name, limit in (("operations", 2), ("magnitude", 30)):
-        within(getattr(view, name), limit, f"{key}.{name}")
+        check_within(getattr(view, name), limit, f"{key}.{name}")
     for name, most in (("crop_area", 1.0), ("blur_sigma", math.inf)):
         low, high = getattr(view, name)
         if not 0 < low <= high <= most:
@@ -23,13 +23,13 @@ def check_view(view: View, key: str) -> None:
             raise StructureError(f"{key}.{name}", f"must be a range above 0{also}, not {low} to {high}")
 
 
-def within(value: float, most: float, key: str) -> None:
+def check_within(value: float, most: float, key: str) -> None:
     if not 0 <= value <= most:
         wanted = f"must lie between 0 and {most:g}" if math.isfinite(most) else "must be at least 0"
         raise StructureError(key, f"{wanted}, not {value}")
 
 
-_LACKING: dict[RecordType, str] = {
+_MISSING_LABELS: dict[RecordType, str] = {
     "class": "no class labels",
     "mask": "no masks",
     "boxes": "no boxes",
@@ -41,24 +41,24 @@ def check_labelled(dataset: str, wanted: RecordType | None = None) -> None:
     """Raise an error if a dataset lacks the labels that an evaluation needs; by default, these are classes."""
     record = DATASETS[dataset].record
     if record not in ((wanted,) if wanted else ("class", "labels")):
-        lacking = _LACKING[wanted] if wanted else "no class labels"
+        lacking = _MISSING_LABELS[wanted] if wanted else "no class labels"
         raise StructureError("data.dataset", f"{dataset} has {lacking}; its record type is {record}")
 
 
-def check_statistics(batch: int) -> None:
+def check_statistics_batch(batch: int) -> None:
     if batch < 2:
         raise StructureError("batch", f"must be at least 2, not {batch}: one image has no batch statistics")
 
 
-def check_updates(spec: Any) -> None:
+def check_sgd_settings(spec: Any) -> None:
     """Check the settings of a training whose length is given in updates; raise an error if one is invalid."""
     check_at_least_1(spec, "steps", "batch")
     if not 0 < spec.momentum < 1:
         raise StructureError("momentum", f"must lie between 0 and 1, not {spec.momentum}")
-    within(spec.weight_decay, math.inf, "weight_decay")
+    check_within(spec.weight_decay, math.inf, "weight_decay")
 
 
-def check_drops(drops: Sequence[float]) -> None:
+def check_rate_drops(drops: Sequence[float]) -> None:
     if list(drops) != sorted(set(drops)) or not all(0 < drop < 1 for drop in drops):
         problem = f"must be distinct fractions of the steps between 0 and 1 in ascending order, not {list(drops)}"
         raise StructureError("drops", problem)
@@ -70,7 +70,7 @@ def check_at_least_1(spec: Any, *names: str) -> None:
             raise StructureError(name, f"must be at least 1, not {getattr(spec, name)}")
 
 
-def check_tried(name: str, values: Sequence[float], least: float | None = None) -> None:
+def check_grid_values(name: str, values: Sequence[float], least: float | None = None) -> None:
     """Check a list of hyperparameter values to try; each value must be at least `least`, or by default above 0."""
     high_enough = all(value > 0 if least is None else value >= least for value in values)
     if not values or len(set(values)) < len(values) or not high_enough:
@@ -84,6 +84,6 @@ def check_range(name: str, ends: tuple[float, float]) -> None:
         raise StructureError(name, f"must be a range above 0, not {low} to {high}")
 
 
-def check_rate(rate: float) -> None:
+def check_learning_rate(rate: float) -> None:
     if rate <= 0:
         raise StructureError("learning_rate", f"must be above 0, not {rate}")

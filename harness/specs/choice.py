@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from harness.specs.base import Evaluation, Spec, changed, neutral
-from harness.specs.candidate import candidate
-from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.base import EvaluationSpec, Spec, neutral, replace_settings
+from harness.specs.candidate import as_candidate
+from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FinetuneData, SceneData
+from harness.specs.evaluation_data import DenseData, RandomCropData
 
 
 @dataclass(frozen=True, kw_only=True)
-class Choice(Evaluation):
+class ChoiceSpec(EvaluationSpec):
     """Selects the trained network with the best score on held-out images, and tests it.
 
     Attributes:
@@ -28,12 +28,12 @@ class Choice(Evaluation):
     evaluation: str
     evaluation_version: int
     subject: str
-    data: FinetuneData | SceneData
+    data: RandomCropData | DenseData
     candidates: tuple[str, ...]
     retrain: Literal["train+valid"] | None = neutral(None)
 
     def condition(self) -> Spec:
-        return changed(self, subject="", candidates=())
+        return replace_settings(self, subject="", candidates=())
 
     @property
     def needs(self) -> tuple[str, ...]:
@@ -43,7 +43,7 @@ class Choice(Evaluation):
     def repeats(self) -> tuple[str, ...]:
         return self.candidates if self.retrain else ()
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations for testing the best candidate: a forward pass for each test image.
 
         The network of the best candidate stays on disk.
@@ -53,12 +53,12 @@ class Choice(Evaluation):
         """
         tested = DATASETS[self.data.dataset].images(self.data.test)
         if self.retrain is None:
-            assert isinstance(self.data, FinetuneData), "without `retrain`, all candidates are fine-tunings"
+            assert isinstance(self.data, RandomCropData), "without `retrain`, all candidates are fine-tunings"
             form = self.form(others, self.data.image_size)
             network = costs.classifier(form, DATASETS[self.data.dataset].classes)
-            return Work(form, 2.0 * tested * network.forward, 0, PARAMETER_BYTES * network.parameters)
+            return Workload(form, 2.0 * tested * network.forward, 0, PARAMETER_BYTES * network.parameters)
         images = self.retrain
-        longest = max((candidate(others[key]) for key in self.candidates), key=lambda one: one.images(images))
+        longest = max((as_candidate(others[key]) for key in self.candidates), key=lambda one: one.images(images))
         form, parameters, forward = longest.network(costs, others)
         flops = 2.0 * (tested + 3 * longest.images(images)) * forward
-        return Work(form._replace(kind=self.kind), flops, PARAMETER_BYTES * 4 * parameters)
+        return Workload(form._replace(kind=self.kind), flops, PARAMETER_BYTES * 4 * parameters)

@@ -18,20 +18,22 @@ from typing import Any, Literal
 IMAGENET_MEAN = (0.485, 0.456, 0.406)
 IMAGENET_STD = (0.229, 0.224, 0.225)
 
-STAND_IN = "-stand-in"
+STAND_IN_SUFFIX = "-stand-in"
 STAND_IN_CLASSES = 5
 STAND_IN_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
-LONGEST_SIDES = (256, 400, 500)  # limits for the longer side of stored images, in pixels
+LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
 MANIFEST = "manifest.json"
-CONTENT = "content-"  # the `split_id` of a user's own dataset is this text and a hash of all images, labels and splits
+OWN_SPLIT_PREFIX = (
+    "content-"  # the `split_id` of a user's own dataset is this text and a hash of all images, labels and splits
+)
 
 # What the label of an image is: a class, a flag for each class, boxes, or for each pixel a class or a depth in metres.
 RecordType = Literal["class", "labels", "boxes", "mask", "depth"]
-Metric = Literal["top1", "mean_per_class", "map11", "ap50", "miou", "depth"]
+MainMetric = Literal["top1", "mean_per_class", "map11", "ap50", "miou", "depth"]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Facts:
+class DatasetFacts:
     """The properties of one dataset.
 
     Attributes:
@@ -54,7 +56,7 @@ class Facts:
     store: str = "original"
     stand_in: bool = False
     record: RecordType = "class"
-    metric: Metric = "top1"
+    metric: MainMetric = "top1"
     mean: tuple[float, float, float] = IMAGENET_MEAN
     std: tuple[float, float, float] = IMAGENET_STD
     grey: bool = False
@@ -75,15 +77,15 @@ class Facts:
     @property
     def own(self) -> bool:
         """Return whether a user has prepared the dataset from own images."""
-        return self.split_id.startswith(CONTENT)
+        return self.split_id.startswith(OWN_SPLIT_PREFIX)
 
     def identity(self) -> dict[str, Any]:
         """Return the properties that become part of the settings of every run that uses this dataset."""
         return {name: getattr(self, name) for name in ("version", "split_id", "store", "stand_in")}
 
 
-def _facts(classes: int, train: int, valid: int, test: int, split_id: str, **rest: Any) -> Facts:
-    return Facts(
+def _facts(classes: int, train: int, valid: int, test: int, split_id: str, **rest: Any) -> DatasetFacts:
+    return DatasetFacts(
         version=1,
         classes=classes,
         train_images=train,
@@ -98,7 +100,7 @@ def _facts(classes: int, train: int, valid: int, test: int, split_id: str, **res
 # `official` means that the owner of the dataset has defined the valid split.
 # `random-N` means N images of the original train split, and `balanced-N` means N images of each class, selected by a
 # hash of the images' names.
-_REAL = {
+_PUBLIC_DATASETS = {
     "imagenet": _facts(1000, 1_271_158, 10_009, 50_000, "last-10009-of-md5-order"),
     "food101": _facts(101, 68_175, 7_575, 25_250, "balanced-75"),
     "cifar10": _facts(10, 45_000, 5_000, 10_000, "balanced-500", store="raw"),
@@ -126,7 +128,7 @@ _REAL = {
 }
 
 
-def _stand_in(real: Facts) -> Facts:
+def _stand_in_facts(real: DatasetFacts) -> DatasetFacts:
     """Return the properties of a stand-in: a few small images of a few classes, split like the real dataset."""
     classes = min(real.classes, STAND_IN_CLASSES)
     train, valid, test = (max(classes, 1) * STAND_IN_PER_CLASS[split] for split in ("train", "valid", "test"))
@@ -136,27 +138,27 @@ def _stand_in(real: Facts) -> Facts:
 DATASETS = {
     # scikit-learn's handwritten digits need no download, so every part of the project can be tried on them.
     "digits": _facts(10, 1_097, 200, 500, "368a552e0016798d", store="raw", stand_in=True, grey=True),
-    **_REAL,
-    **{name + STAND_IN: _stand_in(real) for name, real in _REAL.items()},
+    **_PUBLIC_DATASETS,
+    **{name + STAND_IN_SUFFIX: _stand_in_facts(real) for name, real in _PUBLIC_DATASETS.items()},
     **{
         f"{name}-{side}px": replace(real, store=f"longest-side-{side}")
-        for name, real in _REAL.items()
-        for side in LONGEST_SIDES
+        for name, real in _PUBLIC_DATASETS.items()
+        for side in LONGEST_SIDES_PX
         if real.store == "original" and real.record in ("class", "labels")
     },
 }
-REAL = ("digits", *_REAL)
+REAL_DATASETS = ("digits", *_PUBLIC_DATASETS)
 
 
-def find_own(folder: Path) -> None:
+def register_own_datasets(folder: Path) -> None:
     """Add the users' own datasets in `folder`, which contains the prepared datasets, to DATASETS."""
     for path in folder.glob(f"[!.]*/{MANIFEST}"):  # a dataset that is still being written has a hidden folder
         known = DATASETS.get(path.parent.name)
-        if (known is None or known.own) and (found := _own(path)):
+        if (known is None or known.own) and (found := _read_own_facts(path)):
             DATASETS[path.parent.name] = found
 
 
-def _own(manifest: Path) -> Facts | None:
+def _read_own_facts(manifest: Path) -> DatasetFacts | None:
     """Return the properties of a user's own dataset; None if the manifest is unreadable or of another dataset."""
     try:
         told = json.loads(manifest.read_text(encoding="utf-8"))

@@ -9,13 +9,13 @@ from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Declaration, Products, Spec, Tuning, neutral
-from harness.specs.costs import Costs, Network
-from harness.specs.evaluation_data import SceneData
+from harness.specs.base import EndToEndSpec, EvaluationConfig, Float32Precision, Spec, neutral
+from harness.specs.costs import CostTable, NetworkCost
+from harness.specs.evaluation_data import DenseData
 
 
 @dataclass(frozen=True, kw_only=True)
-class Depth(Tuning, Declaration):
+class DepthSpec(EndToEndSpec, EvaluationConfig):
     """Trains a network of the encoder and up-projection blocks with the reverse Huber loss, and tests it.
 
     Attributes:
@@ -31,7 +31,7 @@ class Depth(Tuning, Declaration):
     evaluation: str
     evaluation_version: int
     subject: str
-    data: SceneData
+    data: DenseData
     frame: tuple[int, int]
     crop: tuple[int, int]
     flip: float
@@ -45,22 +45,22 @@ class Depth(Tuning, Declaration):
     momentum: float
     weight_decay: float
     seed: int
-    precision: Products = neutral("float32")
+    precision: Float32Precision = neutral("float32")
 
     kept: ClassVar[float] = 2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
 
-    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         form = self.form(others, max(self.crop))
         network, forward = costs.scene(form, *self.crop)
-        return Network(form, network.parameters, forward)
+        return NetworkCost(form, network.parameters, forward)
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "depth")
-        checks.check_updates(self)
-        checks.check_statistics(self.batch)
-        checks.check_rate(self.learning_rate)
+        checks.check_sgd_settings(self)
+        checks.check_statistics_batch(self.batch)
+        checks.check_learning_rate(self.learning_rate)
         for name, most in (("flip", 1.0), ("grayscale", 1.0), ("brightness", math.inf), ("hue", 0.5)):
-            checks.within(getattr(self, name), most, name)
+            checks.check_within(getattr(self, name), most, name)
         checks.check_range("saturation", self.saturation)
         high, wide = self.crop
         if min(self.crop) < 1:

@@ -8,16 +8,16 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Declaration, Products, Spec, Tuning, changed, neutral
-from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.base import EndToEndSpec, EvaluationConfig, Float32Precision, Spec, neutral, replace_settings
+from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import SceneData
+from harness.specs.evaluation_data import DenseData
 
-REGIONS = 1000  # number of regions in each test image that the network classifies
+TEST_REGIONS = 1000  # number of regions in each test image that the network classifies
 
 
 @dataclass(frozen=True, kw_only=True)
-class Detection(Tuning, Declaration):
+class DetectionSpec(EndToEndSpec, EvaluationConfig):
     """Trains a Faster R-CNN that contains the encoder, and tests it; no hyperparameters are compared.
 
     The output of the encoder's fourth stage is used to propose regions that may show an object. The encoder's fifth
@@ -38,7 +38,7 @@ class Detection(Tuning, Declaration):
     evaluation: str
     evaluation_version: int
     subject: str
-    data: SceneData
+    data: DenseData
     edges: tuple[int, int]
     test_edge: int
     anchors: tuple[int, ...]
@@ -52,7 +52,7 @@ class Detection(Tuning, Declaration):
     seed: int
     samples: int = neutral(512)
     warmup_steps: int = neutral(0)
-    precision: Products = neutral("float32")
+    precision: Float32Precision = neutral("float32")
 
     kept: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
 
@@ -60,7 +60,7 @@ class Detection(Tuning, Declaration):
     def statistics_batch(self) -> int:
         return 1  # batch norm uses stored statistics, so an image's result does not depend on others
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations of training and testing a detector, for whole images and for the regions in them.
 
         A training image counts as three forward passes, because a backward pass takes as long as two. If the encoder is
@@ -74,18 +74,18 @@ class Detection(Tuning, Declaration):
         low, high = self.edges
         larger = (low * low + low * high + high * high) / 3 / edge**2
         trained = (1 if self.frozen else 3) * forward * larger + 3 * self.samples * network.region
-        tested = forward + REGIONS * network.region
+        tested = forward + TEST_REGIONS * network.region
         seen = self.steps * self.batch * trained + DATASETS[self.data.dataset].images(self.data.test) * tested
-        return Work(form, 2.0 * seen, PARAMETER_BYTES * self.copies * network.parameters)
+        return Workload(form, 2.0 * seen, PARAMETER_BYTES * self.copies * network.parameters)
 
     def shortened(self) -> Self:
-        return changed(super().shortened(), warmup_steps=min(self.warmup_steps, 1))
+        return replace_settings(super().shortened(), warmup_steps=min(self.warmup_steps, 1))
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "boxes")
-        checks.check_updates(self)
-        checks.check_rate(self.learning_rate)
-        checks.check_drops(self.drops)
+        checks.check_sgd_settings(self)
+        checks.check_learning_rate(self.learning_rate)
+        checks.check_rate_drops(self.drops)
         low, high = self.edges
         if not 1 <= low <= high:
             raise StructureError("edges", f"must be a range above 0, not {low} to {high}")
@@ -93,4 +93,4 @@ class Detection(Tuning, Declaration):
         if not 0 <= self.warmup_steps <= self.steps:
             problem = f"must lie between 0 and the {self.steps} steps, not {self.warmup_steps}"
             raise StructureError("warmup_steps", problem)
-        checks.check_tried("anchors", self.anchors, least=1)
+        checks.check_grid_values("anchors", self.anchors, least=1)

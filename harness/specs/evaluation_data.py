@@ -21,14 +21,14 @@ class EvaluationData:
 
 
 @dataclass(frozen=True, kw_only=True)
-class SceneData(EvaluationData):
+class DenseData(EvaluationData):
     """The splits of a dataset whose labels are masks, boxes or depths."""
 
     train: Literal["train", "train+valid"]
 
 
 @dataclass(frozen=True, kw_only=True)
-class FinetuneData(EvaluationData):
+class RandomCropData(EvaluationData):
     """The splits of a dataset, and how random crops for training are cut from its images.
 
     `train` can also name a list with a part of the images, such as `simclr-1`, SimCLR's list with 1 %.
@@ -40,7 +40,7 @@ class FinetuneData(EvaluationData):
 
 
 @dataclass(frozen=True, kw_only=True)
-class FrozenData(EvaluationData):
+class CentreCropData(EvaluationData):
     """The splits of a dataset; the features of each image are computed only once, from its centre."""
 
     train: Literal["train"]

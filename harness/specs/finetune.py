@@ -12,17 +12,17 @@ from harness.core.from_dict import StructureError
 from harness.specs import checks
 from harness.specs.base import Precision, Spec, neutral
 from harness.specs.candidate import CandidateSpec
-from harness.specs.costs import Costs, Network, Work
+from harness.specs.costs import CostTable, NetworkCost, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FinetuneData
-from harness.specs.grid import Grid
+from harness.specs.evaluation_data import RandomCropData
+from harness.specs.grid import CandidateGrid
 
 # the name of a list of training images; it ends in the percentage of the images that the list contains
-_LIST = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
+_LIST_NAME = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
 
 
 @dataclass(frozen=True, kw_only=True)
-class Finetune(CandidateSpec):
+class FinetuneSpec(CandidateSpec):
     """Trains the whole network on labelled images, and scores it on held-out images to compare hyperparameters.
 
     The learning rate is multiplied by batch / 256, and falls to 0 along a cosine, without warm-up. Batch statistics are
@@ -42,7 +42,7 @@ class Finetune(CandidateSpec):
     kind: Literal["finetune"]
     evaluation_version: int
     subject: str
-    data: FinetuneData
+    data: RandomCropData
     learning_rate: float
     epochs: int | None
     batch: int
@@ -67,10 +67,10 @@ class Finetune(CandidateSpec):
             return (self.steps or 0) * self.batch
         return self.epochs * DATASETS[self.data.dataset].images(split)
 
-    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         return costs.classifier(self.form(others, self.data.image_size), DATASETS[self.data.dataset].classes)
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations and the disk space; with `epochs`, the trained network is saved for a later test."""
         done = super().work(costs, others)
         return done if self.epochs is None else replace(done, kept_bytes=done.temporary_bytes // self.copies)
@@ -88,11 +88,11 @@ class Finetune(CandidateSpec):
 
 
 @dataclass(frozen=True, kw_only=True)
-class FinetuneGrid(Grid):
+class FinetuneGrid(CandidateGrid):
     """The content of a file in experiments/evaluations with kind `finetune`.
 
     The candidates are all combinations of learning rates, weight decays and epochs, in the order in which the file
-    lists these values. Settings that are not explained here are explained in `Finetune` and `Choice`.
+    lists these values. Settings that are not explained here are explained in `FinetuneSpec` and `Choice`.
 
     Attributes:
         steps: the number of updates, if `epochs` is left out.
@@ -103,7 +103,7 @@ class FinetuneGrid(Grid):
     kind: Literal["finetune"]
     evaluation: str
     evaluation_version: int
-    data: FinetuneData
+    data: RandomCropData
     learning_rates: tuple[float, ...]
     weight_decays: tuple[float, ...]
     batch: int
@@ -117,7 +117,7 @@ class FinetuneGrid(Grid):
     retrain: Literal["train+valid"] | None = neutral(None)
     precision: Precision = neutral("float32")
 
-    candidate_class: ClassVar[type[CandidateSpec]] = Finetune
+    candidate_class: ClassVar[type[CandidateSpec]] = FinetuneSpec
 
     def tried(self) -> Iterator[dict[str, Any]]:
         lengths = self.epochs or (None,)
@@ -128,11 +128,11 @@ class FinetuneGrid(Grid):
     def check(self) -> None:
         checks.check_labelled(self.data.dataset)
         self._check_length()
-        checks.check_tried("learning_rates", self.learning_rates)
-        checks.check_tried("weight_decays", self.weight_decays, least=0)
+        checks.check_grid_values("learning_rates", self.learning_rates)
+        checks.check_grid_values("weight_decays", self.weight_decays, least=0)
         if self.over_learning_rate and not any(self.weight_decays):
             raise StructureError("over_learning_rate", "has no effect if every weight decay is 0; leave it out")
-        checks.check_statistics(self.batch)
+        checks.check_statistics_batch(self.batch)
         if not 0 < self.momentum < 1:
             raise StructureError(
                 "momentum", f"must lie between 0 and 1, not {self.momentum}: it is a Nesterov momentum"
@@ -141,7 +141,7 @@ class FinetuneGrid(Grid):
             raise StructureError("statistics_steps", f"must be above 0, not {self.statistics_steps:g}")
         if self.hopeless_points is not None and not 0 <= self.hopeless_points < 100:
             raise StructureError("hopeless_points", f"must be at least 0 and below 100, not {self.hopeless_points:g}")
-        _check_labels(self.data)
+        _check_training_images(self.data)
         if self.retrain is not None and self.data.train != "train":
             problem = f"{self.retrain} requires candidates that train on train, not on {self.data.train}; leave it out"
             raise StructureError("retrain", problem)
@@ -160,10 +160,10 @@ class FinetuneGrid(Grid):
             return
         if self.epochs is None:
             raise StructureError("epochs", "is missing; give the length of training as epochs or as steps")
-        checks.check_tried("epochs", self.epochs)
+        checks.check_grid_values("epochs", self.epochs)
 
 
-def _check_labels(data: FinetuneData) -> None:
+def _check_training_images(data: RandomCropData) -> None:
     """Raise an error if `data.train` does not name valid training images.
 
     Held-out and test images are not valid. The name of a list of images must end in a percentage, as in `simclr-1`.
@@ -171,7 +171,7 @@ def _check_labels(data: FinetuneData) -> None:
     if any(part in ("valid", "test") for part in data.train.split("+")):
         problem = f"{data.train} holds images of {data.select} or {data.test}, used for selection and testing"
         raise StructureError("data.train", f"{problem}; use train, or a list such as balanced-10")
-    share = _LIST.fullmatch(data.train)
+    share = _LIST_NAME.fullmatch(data.train)
     if data.train != "train" and (share is None or not 0 < float(share[1]) <= 100):
         problem = f"must be train, or a list that ends in its percentage (balanced-10, simclr-1), not '{data.train}'"
         raise StructureError("data.train", problem)

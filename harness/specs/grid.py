@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from dataclasses import fields
 from typing import Any, ClassVar, Literal
 
-from harness.specs.base import Declaration
+from harness.specs.base import EvaluationConfig
 from harness.specs.candidate import CandidateSpec
-from harness.specs.choice import Choice
-from harness.specs.evaluation_data import FinetuneData, SceneData
+from harness.specs.choice import ChoiceSpec
+from harness.specs.evaluation_data import DenseData, RandomCropData
 from harness.specs.run_key import run_key
 
 
-class Grid(Declaration):
+class CandidateGrid(EvaluationConfig):
     """The content of a file in experiments/evaluations that gives several values to try for some settings.
 
     Each combination of the listed values is a candidate. If several candidates are equally good, the first is chosen.
@@ -22,7 +22,7 @@ class Grid(Declaration):
     kind: str
     evaluation: str
     evaluation_version: int
-    data: FinetuneData | SceneData
+    data: RandomCropData | DenseData
     retrain: Literal["train+valid"] | None
     candidate_class: ClassVar[type[CandidateSpec]]
 
@@ -36,9 +36,9 @@ class Grid(Declaration):
         common = {field.name: getattr(self, field.name) for field in fields(cls) if hasattr(self, field.name)}
         return tuple(cls(**common | own | {"subject": subject, "seed": seed}) for own in self.tried())
 
-    def of(self, subject: str, seed: int) -> tuple[Choice, tuple[CandidateSpec, ...]]:
+    def of(self, subject: str, seed: int) -> tuple[ChoiceSpec, tuple[CandidateSpec, ...]]:
         candidates = self.candidates(subject, seed)
-        choice = Choice(
+        choice = ChoiceSpec(
             kind="choice",
             evaluation=self.evaluation,
             evaluation_version=self.evaluation_version,

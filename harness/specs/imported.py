@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar, Literal, Self
 
-from harness.specs.base import Norm, Subject, neutral
+from harness.specs.base import EncoderSpec, NormType, neutral
 
 
 @dataclass(frozen=True, kw_only=True)
-class Imported(Subject):
+class ImportedEncoderSpec(EncoderSpec):
     """An imported encoder, which was trained by another project and uses batch norm.
 
     Attributes:
@@ -29,7 +29,7 @@ class Imported(Subject):
     imported: ClassVar[bool] = True
 
     @property
-    def architecture(self) -> tuple[str, int, Norm]:
+    def architecture(self) -> tuple[str, int, NormType]:
         return self.encoder, self.width, "batch"
 
     def seeded(self, seed: int) -> Self:

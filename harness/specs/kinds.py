@@ -6,48 +6,48 @@ from collections.abc import Mapping
 from typing import TypeVar
 
 from harness.core.from_dict import StructureError, from_dict
-from harness.specs.base import Declaration, Spec
-from harness.specs.choice import Choice
-from harness.specs.depth import Depth
-from harness.specs.detection import Detection
-from harness.specs.finetune import Finetune, FinetuneGrid
-from harness.specs.imported import Imported
-from harness.specs.knn import Knn
-from harness.specs.linear import Linear
-from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain
-from harness.specs.segmentation import Segmentation, SegmentationGrid
-from harness.specs.untrained import RandomEncoder
+from harness.specs.base import EvaluationConfig, Spec
+from harness.specs.choice import ChoiceSpec
+from harness.specs.depth import DepthSpec
+from harness.specs.detection import DetectionSpec
+from harness.specs.finetune import FinetuneGrid, FinetuneSpec
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.knn import KnnSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.logistic import LogisticSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.segmentation import SegmentationGrid, SegmentationSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 
 S = TypeVar("S")
 
 # The class of every kind of run or encoder.
 KINDS: dict[str, type[Spec]] = {
-    "pretrain": Pretrain,
-    "random": RandomEncoder,
-    "imported": Imported,
-    "linear": Linear,
-    "knn": Knn,
-    "logistic": Logistic,
-    "finetune": Finetune,
-    "segmentation": Segmentation,
-    "detection": Detection,
-    "depth": Depth,
-    "choice": Choice,
+    "pretrain": PretrainSpec,
+    "random": UntrainedEncoderSpec,
+    "imported": ImportedEncoderSpec,
+    "linear": LinearSpec,
+    "knn": KnnSpec,
+    "logistic": LogisticSpec,
+    "finetune": FinetuneSpec,
+    "segmentation": SegmentationSpec,
+    "detection": DetectionSpec,
+    "depth": DepthSpec,
+    "choice": ChoiceSpec,
 }
 # The class of a file in experiments/evaluations, by the file's `kind`. A grid becomes several candidates and a choice.
-EVALUATION_CONFIGS: dict[str, type[Declaration]] = {
-    "depth": Depth,
-    "detection": Detection,
+EVALUATION_CONFIGS: dict[str, type[EvaluationConfig]] = {
+    "depth": DepthSpec,
+    "detection": DetectionSpec,
     "finetune": FinetuneGrid,
-    "logistic": Logistic,
-    "knn": Knn,
-    "linear": Linear,
+    "logistic": LogisticSpec,
+    "knn": KnnSpec,
+    "linear": LinearSpec,
     "segmentation": SegmentationGrid,
 }
 
 
-def spec_from(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment]
+def parse_spec(raw: object, of: type[S] = Spec) -> S:  # type: ignore[assignment]
     """Convert a mapping to a spec; the mapping's value `kind` determines the class of the spec.
 
     This class must be `of` or a subclass of `of`.

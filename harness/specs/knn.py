@@ -8,14 +8,14 @@ from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Declaration, Evaluation, Precision, Spec
-from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.base import EvaluationConfig, EvaluationSpec, Precision, Spec
+from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FrozenData
+from harness.specs.evaluation_data import CentreCropData
 
 
 @dataclass(frozen=True, kw_only=True)
-class Knn(Evaluation, Declaration):
+class KnnSpec(EvaluationSpec, EvaluationConfig):
     """Classifies images by a weighted vote of the training images with the most similar features.
 
     Attributes:
@@ -29,22 +29,22 @@ class Knn(Evaluation, Declaration):
     evaluation: str
     evaluation_version: int
     subject: str
-    data: FrozenData
+    data: CentreCropData
     neighbours: tuple[int, ...]
     temperature: float
     precision: Precision
 
     baseline: ClassVar[bool] = True
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the comparison of scored with training images."""
         form = self.form(others, self.data.image_size)
         encoder, forward = costs.encoder(form)
         data, facts = self.data, DATASETS[self.data.dataset]
         train, scored = facts.images(data.train), facts.images(data.select) + facts.images(data.test)
-        return Work(form, 2.0 * ((train + scored) * forward + scored * train * encoder.features), 0)
+        return Workload(form, 2.0 * ((train + scored) * forward + scored * train * encoder.features), 0)
 
-    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory for a forward pass and for the features of all training images, which each GPU has."""
         encoder = costs.encoders[self.form(others, self.data.image_size).encoder]
         value_bytes = PARAMETER_BYTES / 2 if self.precision == "bfloat16" else PARAMETER_BYTES
@@ -53,6 +53,6 @@ class Knn(Evaluation, Declaration):
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "class")
-        checks.check_tried("neighbours", self.neighbours, least=1)
+        checks.check_grid_values("neighbours", self.neighbours, least=1)
         if self.temperature <= 0:
             raise StructureError("temperature", f"must be above 0, not {self.temperature}")

@@ -9,15 +9,15 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Declaration, Evaluation, Features, Precision, Spec, neutral
-from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.base import EvaluationConfig, EvaluationSpec, Precision, SharedFeatures, Spec, neutral
+from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FinetuneData
-from harness.specs.views import View
+from harness.specs.evaluation_data import RandomCropData
+from harness.specs.views import ViewSpec
 
 
 @dataclass(frozen=True, kw_only=True)
-class LinearData(FinetuneData):
+class LinearData(RandomCropData):
     """The splits for training, for choosing the best learning rate, and for the test of a linear evaluation.
 
     Attributes:
@@ -29,11 +29,11 @@ class LinearData(FinetuneData):
     """
 
     train: Literal["train", "train+valid"]
-    view: View | None = neutral(None)
+    view: ViewSpec | None = neutral(None)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Linear(Evaluation, Declaration):
+class LinearSpec(EvaluationSpec, EvaluationConfig):
     """Trains a linear classifier on frozen features for each learning rate, and tests the best of them.
 
     Attributes:
@@ -87,11 +87,11 @@ class Linear(Evaluation, Declaration):
         return self.epochs * DATASETS[self.data.dataset].images(self.data.train) / self.batch
 
     @property
-    def features(self) -> Features:
+    def features(self) -> SharedFeatures:
         data = self.data
-        return Features(self.subject, data, data.image_size, self.precision, self.seed, self.epochs, self.batch)
+        return SharedFeatures(self.subject, data, data.image_size, self.precision, self.seed, self.epochs, self.batch)
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image and epoch, and the operations of the linear classifiers."""
         form = self.form(others, self.data.image_size)
         encoder, forward = costs.encoder(form)
@@ -100,7 +100,7 @@ class Linear(Evaluation, Declaration):
         trained = self.epochs * facts.images(self.data.train)
         scored = facts.images(self.data.select) + facts.images(self.data.test)
         flops = 2.0 * (trained * (forward + 3 * heads) + scored * (forward + heads))
-        return Work(form, flops, PARAMETER_BYTES * 4 * heads)
+        return Workload(form, flops, PARAMETER_BYTES * 4 * heads)
 
     def shortened(self) -> Self:
         return replace(self, epochs=1)
@@ -114,4 +114,4 @@ class Linear(Evaluation, Declaration):
             checks.check_view(self.data.view, "data.view")
         if self.logit_clip is not None and self.logit_clip <= 0:
             raise StructureError("logit_clip", f"must be above 0, not {self.logit_clip}")
-        checks.within(self.logit_penalty, math.inf, "logit_penalty")
+        checks.check_within(self.logit_penalty, math.inf, "logit_penalty")

@@ -8,22 +8,22 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Declaration, Evaluation, Spec
-from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.base import EvaluationConfig, EvaluationSpec, Spec
+from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FrozenData
+from harness.specs.evaluation_data import CentreCropData
 
 # assumed number of times that each fit reads all features; a rough number is enough, because computing the features
 # takes most of the time
-PASSES = 20
+PASSES_PER_FIT = 20
 REHEARSED_STRENGTHS = 2
 # Each fit stores its features twice in float32 and once in float64, and 15 matrices, such as logits and gradients, with
 # a float64 number for each image and class. A test compares this estimate with the memory that a fit really needs.
-FEATURE_BYTES, CLASS_BYTES = 16, 15 * 8
+BYTES_PER_FEATURE, BYTES_PER_CLASS = 16, 15 * 8
 
 
 @dataclass(frozen=True, kw_only=True)
-class Strengths:
+class RegularisationRange:
     """The regularisation strengths to try: `count` values from `low` to `high`, spaced logarithmically."""
 
     count: int
@@ -32,7 +32,7 @@ class Strengths:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Logistic(Evaluation, Declaration):
+class LogisticSpec(EvaluationSpec, EvaluationConfig):
     """Fits a logistic regression on frozen features for each regularisation strength, and tests the best one.
 
     For each regularisation strength lambda, the fit finds the weights W and b that minimise the following sum over all
@@ -49,12 +49,12 @@ class Logistic(Evaluation, Declaration):
     evaluation: str
     evaluation_version: int
     subject: str
-    data: FrozenData
-    strengths: Strengths
+    data: CentreCropData
+    strengths: RegularisationRange
 
     caches: ClassVar[bool] = True
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the operations of the fits.
 
         Each fit reads all features PASSES times, and multiplies them with the weights and with the gradient of the
@@ -68,17 +68,17 @@ class Logistic(Evaluation, Declaration):
         seen = self.strengths.count * train + train + select
         head = encoder.features * facts.classes
         images = train + select + test
-        flops = 2.0 * (images * forward + 2 * PASSES * seen * head)
-        return Work(form, flops, 0, PARAMETER_BYTES * images * encoder.features)
+        flops = 2.0 * (images * forward + 2 * PASSES_PER_FIT * seen * head)
+        return Workload(form, flops, 0, PARAMETER_BYTES * images * encoder.features)
 
-    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory needed to compute the features or to fit the classifiers, whichever is larger.
 
         The fits use only one GPU, even if several GPUs have computed the features.
         """
         encoder, facts = costs.encoders[self.form(others, self.data.image_size).encoder], DATASETS[self.data.dataset]
         images = facts.images(self.data.train) + facts.images(self.data.select)
-        fits = images * (FEATURE_BYTES * encoder.features + CLASS_BYTES * facts.classes)
+        fits = images * (BYTES_PER_FEATURE * encoder.features + BYTES_PER_CLASS * facts.classes)
         pass_bytes = super().gpu_bytes(costs, others, workers, recomputes)
         return max(pass_bytes, PARAMETER_BYTES * encoder.parameters + fits)
 

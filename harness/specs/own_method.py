@@ -38,10 +38,10 @@ def method(
     return lambda loss: loss
 
 
-SETTINGS = "objective.settings"  # the setting that contains the values of the loss function's own parameters
+METHOD_SETTINGS_KEY = "objective.settings"  # the setting that contains the values of the loss function's own parameters
 
 
-def limits(allowed: Range) -> tuple[float, float]:
+def range_limits(allowed: Range) -> tuple[float, float]:
     """Return the ends of a range, with infinity where it has no limit."""
     low, high = allowed
     return -math.inf if low is None else low, math.inf if high is None else high

@@ -12,18 +12,25 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, ClassVar, Literal, Self
 
-from harness.specs.base import Norm, Precision, Run, Spec, Subject, neutral
-from harness.specs.costs import KEPT, PARAMETER_BYTES, Costs, Form, Work, passing
+from harness.specs.base import EncoderSpec, NormType, Precision, RunSpec, Spec, neutral
+from harness.specs.costs import (
+    ACTIVATION_FRACTIONS,
+    PARAMETER_BYTES,
+    CostTable,
+    Workload,
+    WorkloadShape,
+    transient_bytes,
+)
 from harness.specs.datasets import DATASETS
 from harness.specs.own_method import MethodSource
-from harness.specs.views import Views
+from harness.specs.views import ViewPair
 
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
 REHEARSED_EPOCHS = 2
 
 
 @dataclass(frozen=True, kw_only=True)
-class Data:
+class PretrainData:
     """The images on which a pretraining trains.
 
     `version`, `split_id`, `store` and `stand_in` are properties of the dataset, which are filled in automatically.
@@ -32,7 +39,7 @@ class Data:
     dataset: str
     split: Literal["train", "train+valid"]
     image_size: int
-    views: Views
+    views: ViewPair
     version: int
     split_id: str
     store: str
@@ -40,7 +47,7 @@ class Data:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Model:
+class ModelSpec:
     """The encoder, and the projector and predictor that follow it.
 
     Projector and predictor are given by the widths of their layers, with batch norm and ReLU after each hidden layer.
@@ -59,7 +66,7 @@ class Model:
 
     encoder: str
     width: int
-    norm: Norm
+    norm: NormType
     projector: tuple[int, ...]
     predictor: tuple[int, ...] | None
     output_norm: bool = neutral(False)
@@ -68,7 +75,7 @@ class Model:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Objective:
+class ObjectiveSpec:
     """The loss function of a pretraining, and the target network that it needs.
 
     Attributes:
@@ -135,7 +142,7 @@ class OptimizerSpec:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Schedule:
+class ScheduleSpec:
     """The length of a pretraining and its batch sizes.
 
     Attributes:
@@ -154,16 +161,16 @@ class Schedule:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Pretrain(Subject, Run):
+class PretrainSpec(EncoderSpec, RunSpec):
     """The complete settings of a pretraining."""
 
     kind: Literal["pretrain"]
     recipe_version: int
-    data: Data
-    model: Model
-    objective: Objective
+    data: PretrainData
+    model: ModelSpec
+    objective: ObjectiveSpec
     optimizer: OptimizerSpec
-    schedule: Schedule
+    schedule: ScheduleSpec
     seed: int
     precision: Precision = neutral("float32")
 
@@ -180,16 +187,18 @@ class Pretrain(Subject, Run):
             objective = replace(objective, temperature=None, scaled=True)
         if not objective.predictor or objective.predictor_fit == "least_squares":
             model = replace(model, predictor=None)
-        views = Views(first=self.data.views.first.canonical(), second=self.data.views.second.canonical())
+        views = ViewPair(first=self.data.views.first.canonical(), second=self.data.views.second.canonical())
         return replace(self, objective=objective, model=model, data=replace(self.data, views=views))
 
     def condition(self) -> Spec:
         size, grey = self.data.image_size, DATASETS[self.data.dataset].grey
-        views = Views(first=self.data.views.first.acting(size, grey), second=self.data.views.second.acting(size, grey))
+        views = ViewPair(
+            first=self.data.views.first.acting(size, grey), second=self.data.views.second.acting(size, grey)
+        )
         return replace(self, data=replace(self.data, views=views)).canonical()
 
     @property
-    def architecture(self) -> tuple[str, int, Norm]:
+    def architecture(self) -> tuple[str, int, NormType]:
         return self.model.encoder, self.model.width, self.model.norm
 
     @property
@@ -212,7 +221,7 @@ class Pretrain(Subject, Run):
         warmup = min(self.schedule.warmup_epochs, 1)
         return replace(self, schedule=replace(self.schedule, epochs=REHEARSED_EPOCHS, warmup_epochs=warmup))
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of a pretraining, and the disk space that it needs.
 
         Each of the two views passes forward and backward through the online network, and forward through the target
@@ -228,9 +237,9 @@ class Pretrain(Subject, Run):
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
         checkpoint = 2 * online + target
         temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
-        return Work(form, 2.0 * per_image * images, temporary, kept)
+        return Workload(form, 2.0 * per_image * images, temporary, kept)
 
-    def gpu_bytes(self, costs: Costs, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the bytes for weights and momentum, for the target network, and for the activations of all images.
 
         Gradients need no extra memory, because activations are freed while gradients are computed. A loss with
@@ -243,27 +252,27 @@ class Pretrain(Subject, Run):
         online, target = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
         state = PARAMETER_BYTES * (2 * online + target + similarities)
-        kept = costs.kept(form) * KEPT[self.precision]
+        kept = costs.kept(form) * ACTIVATION_FRACTIONS[self.precision]
         kept *= costs.encoders[form.encoder].recomputed if recomputes else 1
-        return state + images * (self._views * kept + passing(form))
+        return state + images * (self._views * kept + transient_bytes(form))
 
-    def _form(self) -> Form:
-        return Form(self.kind, f"{self.model.encoder}_x{self.model.width}", self.data.image_size)
+    def _form(self) -> WorkloadShape:
+        return WorkloadShape(self.kind, f"{self.model.encoder}_x{self.model.width}", self.data.image_size)
 
     @property
     def _views(self) -> int:
         return 1 if self.objective.name == "supervised" else 2
 
-    def _parameters(self, costs: Costs) -> tuple[int, int]:
+    def _parameters(self, costs: CostTable) -> tuple[int, int]:
         """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""
         encoder = costs.encoders[self._form().encoder]
-        projector = _mlp((encoder.features, *self.model.projector))
-        head = _mlp((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
+        projector = _mlp_parameters((encoder.features, *self.model.projector))
+        head = _mlp_parameters((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
         if self.objective.name == "supervised":
             head = encoder.features * DATASETS[self.data.dataset].classes
         own_target = self.objective.target in ("ema", "constant")
         return encoder.parameters + projector + head, (encoder.parameters + projector) * own_target
 
 
-def _mlp(widths: tuple[int, ...]) -> int:
+def _mlp_parameters(widths: tuple[int, ...]) -> int:
     return sum(a * b for a, b in pairwise(widths))

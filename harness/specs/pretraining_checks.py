@@ -7,18 +7,18 @@ import math
 from typing import Any
 
 from harness.core.from_dict import StructureError
-from harness.specs.checks import check_view, within
+from harness.specs.checks import check_view, check_within
 from harness.specs.datasets import DATASETS
-from harness.specs.own_method import SETTINGS, limits
-from harness.specs.pretraining import Objective, OptimizerSpec, Pretrain, Schedule
+from harness.specs.own_method import METHOD_SETTINGS_KEY, range_limits
+from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec, ScheduleSpec
 
-WIDEST = 4  # the largest width in Table 9; wider encoders are not implemented, and their costs are unknown
+MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented, and their costs are unknown
 
 
-def check_pretrain(spec: Pretrain) -> None:
+def check_pretrain(spec: PretrainSpec) -> None:
     """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
-    if not 1 <= spec.model.width <= WIDEST:
-        raise StructureError("model.width", f"must be 1 to {WIDEST}, not {spec.model.width}")
+    if not 1 <= spec.model.width <= MAX_WIDTH:
+        raise StructureError("model.width", f"must be 1 to {MAX_WIDTH}, not {spec.model.width}")
     check_view(spec.data.views.first, "data.views.first")
     check_view(spec.data.views.second, "data.views.second")
     if (spec.objective.name == "own") != (spec.objective.method is not None):
@@ -33,10 +33,10 @@ def check_pretrain(spec: Pretrain) -> None:
     _check_schedule(spec.schedule)
 
 
-def _check_objective(spec: Pretrain) -> None:
+def _check_objective(spec: PretrainSpec) -> None:
     objective = spec.objective
     _check_heads(spec)
-    within(objective.beta, math.inf, "objective.beta")
+    check_within(objective.beta, math.inf, "objective.beta")
     if objective.beta > 0 and objective.temperature is None:
         raise StructureError("objective.beta", f"{objective.beta} requires an objective.temperature")
     if objective.beta == 0 and objective.temperature is not None:
@@ -58,7 +58,7 @@ def _check_objective(spec: Pretrain) -> None:
         raise StructureError("objective.label_smoothing", "has no effect unless objective.name is supervised")
 
 
-def _check_heads(spec: Pretrain) -> None:
+def _check_heads(spec: PretrainSpec) -> None:
     objective, model = spec.objective, spec.model
     for key, widths in (("model.projector", model.projector), ("model.predictor", model.predictor)):
         if widths is not None and (not widths or min(widths) < 1):
@@ -82,7 +82,7 @@ def _check_heads(spec: Pretrain) -> None:
 
 
 # The settings that supervised training does not use, each with the only value that is valid for supervised training.
-_UNLABELLED: dict[str, Any] = {
+_UNUSED_IF_SUPERVISED: dict[str, Any] = {
     "model.projector": (),
     "model.predictor": None,
     "model.output_norm": False,
@@ -103,8 +103,8 @@ _UNLABELLED: dict[str, Any] = {
 }
 
 
-def _check_supervised(spec: Pretrain) -> None:
-    for key, absent in _UNLABELLED.items():
+def _check_supervised(spec: PretrainSpec) -> None:
+    for key, absent in _UNUSED_IF_SUPERVISED.items():
         section, name = key.split(".")
         if getattr(getattr(spec, section), name) != absent:
             raise StructureError(key, f"is not used in supervised training; set it to {json.dumps(absent)}")
@@ -118,22 +118,24 @@ def _check_supervised(spec: Pretrain) -> None:
     _check_scale(spec)
 
 
-def _check_scale(spec: Pretrain) -> None:
+def _check_scale(spec: PretrainSpec) -> None:
     if spec.model.initial_scale <= 0:
         raise StructureError("model.initial_scale", f"must be above 0, not {spec.model.initial_scale}")
 
 
-def _check_bounds(objective: Objective) -> None:
+def _check_bounds(objective: ObjectiveSpec) -> None:
     """Check the settings of a user's own method against the bounds in its file."""
     bounds = objective.method.bounds if objective.method else {}
     for name, value in objective.settings.items():
         if name in bounds:
-            low, high = limits(bounds[name])
+            low, high = range_limits(bounds[name])
             if not low <= value <= high:
-                raise StructureError(f"{SETTINGS}.{name}", f"must lie between {low:g} and {high:g}, not {value}")
+                raise StructureError(
+                    f"{METHOD_SETTINGS_KEY}.{name}", f"must lie between {low:g} and {high:g}, not {value}"
+                )
 
 
-def _check_target(objective: Objective) -> None:
+def _check_target(objective: ObjectiveSpec) -> None:
     if objective.target is None:
         raise StructureError("objective.target", "is required unless objective.name is supervised")
     if objective.target != "ema":
@@ -155,7 +157,7 @@ def _check_optimizer(optimizer: OptimizerSpec) -> None:
         ("predictor_multiplier", math.inf),
         ("projector_multiplier", math.inf),
     ):
-        within(getattr(optimizer, name), most, f"optimizer.{name}")
+        check_within(getattr(optimizer, name), most, f"optimizer.{name}")
     if optimizer.name == "adam" and optimizer.momentum == 1.0:
         raise StructureError("optimizer.momentum", "must be below 1 for adam, which divides by 1 - momentum")
     if optimizer.name == "sgd" and optimizer.momentum == 0:
@@ -164,7 +166,7 @@ def _check_optimizer(optimizer: OptimizerSpec) -> None:
         raise StructureError("optimizer.trust", "must be a number for lars, and null for sgd and adam")
 
 
-def _check_schedule(schedule: Schedule) -> None:
+def _check_schedule(schedule: ScheduleSpec) -> None:
     for name in ("epochs", "update_batch", "statistics_batch"):
         if getattr(schedule, name) < 1:
             raise StructureError(f"schedule.{name}", f"must be at least 1, not {getattr(schedule, name)}")

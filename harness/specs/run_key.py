@@ -20,13 +20,13 @@ from harness.specs.base import Spec
 
 # the number of hexadecimal digits in a key; with these 64 bits, two runs practically never get the same key
 KEY_LENGTH = 16
-# Most values have these types, which need no conversion. Checking for them first makes `plain` much faster, which
+# Most values have these types, which need no conversion. Checking for them first makes `to_json_value` much faster, which
 # matters because the runs of all tables have a million settings in total.
-_UNCHANGED = frozenset((type(None), bool, int, str))
-_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False)
+_JSON_SCALARS = frozenset((type(None), bool, int, str))
+_JSON_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False)
 
 
-def plain(value: Any) -> Any:
+def to_json_value(value: Any) -> Any:
     """Convert `value` to JSON types; raise ValueError or TypeError if this is impossible."""
     if value is None or isinstance(value, bool | int | str):
         return value
@@ -35,38 +35,38 @@ def plain(value: Any) -> Any:
             raise ValueError(f"{value} has no canonical form")
         return value + 0.0  # adding 0.0 turns -0.0 into 0.0
     if isinstance(value, tuple):
-        return [item if type(item) in _UNCHANGED else plain(item) for item in value]
+        return [item if type(item) in _JSON_SCALARS else to_json_value(item) for item in value]
     if is_dataclass(value) and not isinstance(value, type):
         told = {}
-        for name, neutral in _neutral(type(value)).items():
+        for name, neutral in _neutral_values(type(value)).items():
             item = getattr(value, name)
             if neutral is MISSING or item != neutral:
-                told[name] = item if type(item) in _UNCHANGED else plain(item)
+                told[name] = item if type(item) in _JSON_SCALARS else to_json_value(item)
         return told
     if isinstance(value, dict):
         if not all(isinstance(name, str) for name in value):
             raise TypeError(f"only text keys have a canonical form, not {list(value)!r}")
-        return {name: plain(item) for name, item in value.items()}
+        return {name: to_json_value(item) for name, item in value.items()}
     raise TypeError(f"{type(value).__name__} has no canonical form: {value!r}")
 
 
 @cache
-def _neutral(cls: type) -> dict[str, Any]:
+def _neutral_values(cls: type) -> dict[str, Any]:
     """Return the neutral value of each field of a dataclass, or MISSING for a field without a neutral value."""
     return {field.name: field.metadata.get("neutral", MISSING) for field in fields(cls)}
 
 
-def by_dotted_name(spec: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def flatten_settings(spec: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
     """Yield every value of a nested mapping with its dotted name."""
     for name, value in spec.items():
         if isinstance(value, Mapping):
-            yield from by_dotted_name(value, f"{prefix}{name}.")
+            yield from flatten_settings(value, f"{prefix}{name}.")
         else:
             yield f"{prefix}{name}", value
 
 
 def canonical_json(spec: Spec) -> str:
-    return _ENCODER.encode(plain(spec.canonical()))
+    return _JSON_ENCODER.encode(to_json_value(spec.canonical()))
 
 
 def run_key(spec: Spec) -> str:

@@ -8,15 +8,15 @@ from typing import Any, ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Products, Spec, neutral
+from harness.specs.base import Float32Precision, Spec, neutral
 from harness.specs.candidate import CandidateSpec
-from harness.specs.costs import Costs, Network
-from harness.specs.evaluation_data import SceneData
-from harness.specs.grid import Grid
+from harness.specs.costs import CostTable, NetworkCost
+from harness.specs.evaluation_data import DenseData
+from harness.specs.grid import CandidateGrid
 
 
 @dataclass(frozen=True, kw_only=True)
-class Segmentation(CandidateSpec):
+class SegmentationSpec(CandidateSpec):
     """Trains a segmentation network, and scores it by mean IoU on held-out images to compare learning rates.
 
     Attributes:
@@ -30,7 +30,7 @@ class Segmentation(CandidateSpec):
     kind: Literal["segmentation"]
     evaluation_version: int
     subject: str
-    data: SceneData
+    data: DenseData
     crop: int
     scales: tuple[float, float]
     flip: float
@@ -41,27 +41,27 @@ class Segmentation(CandidateSpec):
     momentum: float
     weight_decay: float
     seed: int
-    precision: Products = neutral("float32")
+    precision: Float32Precision = neutral("float32")
 
     kept: ClassVar[float] = 1.2  # activation memory as a multiple of the encoder's; the head has large feature maps
 
-    def network(self, costs: Costs, others: Mapping[str, Spec]) -> Network:
+    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         form = self.form(others, self.crop)
         network, forward = costs.scene(form, self.crop, self.crop)
-        return Network(form, network.parameters, forward)
+        return NetworkCost(form, network.parameters, forward)
 
 
 @dataclass(frozen=True, kw_only=True)
-class SegmentationGrid(Grid):
+class SegmentationGrid(CandidateGrid):
     """The content of a file in experiments/evaluations with kind `segmentation`.
 
-    See `Segmentation` and `Choice` for the meaning of the settings.
+    See `SegmentationSpec` and `Choice` for the meaning of the settings.
     """
 
     kind: Literal["segmentation"]
     evaluation: str
     evaluation_version: int
-    data: SceneData
+    data: DenseData
     crop: int
     scales: tuple[float, float]
     flip: float
@@ -73,9 +73,9 @@ class SegmentationGrid(Grid):
     weight_decay: float
     retrain: Literal["train+valid"]
     seed: int
-    precision: Products = neutral("float32")
+    precision: Float32Precision = neutral("float32")
 
-    candidate_class: ClassVar[type[CandidateSpec]] = Segmentation
+    candidate_class: ClassVar[type[CandidateSpec]] = SegmentationSpec
 
     def tried(self) -> Iterator[dict[str, Any]]:
         return ({"learning_rate": learning_rate} for learning_rate in self.learning_rates)
@@ -85,10 +85,10 @@ class SegmentationGrid(Grid):
         if self.data.train != "train":
             problem = f"{self.data.train} holds images of {self.data.select}, used for selection; use train"
             raise StructureError("data.train", problem)
-        checks.check_updates(self)
-        checks.check_statistics(self.batch)
-        checks.check_tried("learning_rates", self.learning_rates)
-        checks.check_drops(self.drops)
+        checks.check_sgd_settings(self)
+        checks.check_statistics_batch(self.batch)
+        checks.check_grid_values("learning_rates", self.learning_rates)
+        checks.check_rate_drops(self.drops)
         checks.check_range("scales", self.scales)
-        checks.within(self.flip, 1.0, "flip")
+        checks.check_within(self.flip, 1.0, "flip")
         checks.check_at_least_1(self, "crop")

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from harness.specs.base import Norm, Subject
+from harness.specs.base import EncoderSpec, NormType
 
 
 @dataclass(frozen=True, kw_only=True)
-class RandomEncoder(Subject):
+class UntrainedEncoderSpec(EncoderSpec):
     """An encoder with random initial weights, which is not trained.
 
     Tables show the result of an untrained encoder for comparison.
@@ -18,11 +18,11 @@ class RandomEncoder(Subject):
     kind: Literal["random"]
     encoder: str
     width: int
-    norm: Norm
+    norm: NormType
     seed: int
 
     @property
-    def architecture(self) -> tuple[str, int, Norm]:
+    def architecture(self) -> tuple[str, int, NormType]:
         return self.encoder, self.width, self.norm
 
     @property

@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from harness.specs.base import neutral
 
 # the smallest image size in pixels at which blur has an effect; below this size, its kernel is a single pixel
-SMALLEST_BLURRED = 20
+MIN_BLURRED_SIZE_PX = 20
 
 
 @dataclass(frozen=True, kw_only=True)
-class View:
+class ViewSpec:
     """The probabilities and ranges of the random augmentations of a view, as in a column of the paper's Table 6.
 
     Attributes:
@@ -35,7 +35,7 @@ class View:
     operations: int = neutral(0)
     magnitude: int = neutral(0)
 
-    def canonical(self) -> View:
+    def canonical(self) -> ViewSpec:
         """Reset the parameters of all operations that the view never applies, because they have no effect."""
         view = self
         if view.jitter == 0.0:
@@ -44,14 +44,14 @@ class View:
             view = replace(view, magnitude=0)
         return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
 
-    def acting(self, image_size: int, grey: bool) -> View:
+    def acting(self, image_size: int, grey: bool) -> ViewSpec:
         """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
 
         Changing the saturation or hue of a grey pixel has no effect, and conversion to grayscale only multiplies the
         pixel by 0.9999.
         """
         view = self
-        if image_size < SMALLEST_BLURRED:
+        if image_size < MIN_BLURRED_SIZE_PX:
             view = replace(view, blur=0.0)
         if grey:
             jitter = view.jitter if view.brightness or view.contrast else 0.0
@@ -60,8 +60,8 @@ class View:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Views:
+class ViewPair:
     """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'."""
 
-    first: View
-    second: View
+    first: ViewSpec
+    second: ViewSpec

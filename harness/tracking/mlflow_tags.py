@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from harness.specs.run_key import by_dotted_name
+from harness.specs.run_key import flatten_settings
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.store import TrackedRun
 
@@ -93,4 +93,4 @@ def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], began: float 
 
 def run_parameters(spec: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the name and value of each setting in a spec, in a form and length that MLflow accepts."""
-    return ((name, str(value)[:6000]) for name, value in by_dotted_name(spec))
+    return ((name, str(value)[:6000]) for name, value in flatten_settings(spec))

@@ -8,9 +8,9 @@ from typing import TypeVar
 from harness.config.method_file import METHOD_COPY_NAME, METHOD_SOURCES
 from harness.core.atomic_write import write_atomically, write_json
 from harness.specs.base import Spec
-from harness.specs.kinds import spec_from
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
+from harness.specs.kinds import parse_spec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.runs_folder import RunsFolder
 
 S = TypeVar("S")
@@ -24,12 +24,12 @@ def write_spec(runs: RunsFolder, spec: Spec) -> str:
     key = run_key(spec)
     path = runs.run_folder(key) / "spec.json"
     if not path.exists():
-        if isinstance(spec, Pretrain) and spec.objective.method is not None:
+        if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
             write_atomically(path.with_name(METHOD_COPY_NAME), METHOD_SOURCES[spec.objective.method.sha256])
-        write_json(path, plain(spec))
+        write_json(path, to_json_value(spec))
     return key
 
 
 def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ignore[assignment]  # by default, every kind is accepted
     """Read the spec of a run or encoder; raise an error if it does not belong to the class `of`."""
-    return spec_from(json.loads((runs.run_folder(key) / "spec.json").read_text(encoding="utf-8")), of)
+    return parse_spec(json.loads((runs.run_folder(key) / "spec.json").read_text(encoding="utf-8")), of)

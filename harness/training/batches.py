@@ -24,14 +24,14 @@ from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import Pretrain
-from harness.specs.views import View
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.views import ViewSpec
 from harness.training.distributed import Ranks, gather_objects
 from harness.training.prefetch import Prefetcher, find_tensors
 
 if TYPE_CHECKING:
-    from harness.specs.finetune import Finetune
-    from harness.specs.linear import Linear
+    from harness.specs.finetune import FinetuneSpec
+    from harness.specs.linear import LinearSpec
 
 CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many images at a time
 
@@ -126,7 +126,11 @@ class ViewFeed(BatchFeed[TrainingBatch]):
     """Loads and augments the batches that the spec of a training describes."""
 
     def __init__(
-        self, spec: Pretrain | Finetune | Linear, views: tuple[View, ...], dataset: Dataset, ranks: Ranks
+        self,
+        spec: PretrainSpec | FinetuneSpec | LinearSpec,
+        views: tuple[ViewSpec, ...],
+        dataset: Dataset,
+        ranks: Ranks,
     ) -> None:
         split = spec.image_list
         super().__init__(dataset.image_numbers(split), spec.seed, ranks)

@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar
 
 from torch import nn
 
-from harness.specs.base import Precision, Tuning
+from harness.specs.base import EndToEndSpec, Precision
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.batches import BatchFeed, noise_images
 from harness.training.compilation import all_ranks_can_compile, compile_for_training
@@ -24,7 +24,7 @@ class FinetuneTask(Generic[N]):
 
     def __init__(
         self,
-        spec: Tuning,
+        spec: EndToEndSpec,
         feed: BatchFeed[Any],
         network: N,
         encoder: nn.Module,

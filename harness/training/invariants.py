@@ -16,8 +16,8 @@ from torch import Tensor
 
 from harness.methods.supervised import smoothed_label_entropy
 from harness.specs.datasets import DATASETS
-from harness.specs.own_method import limits
-from harness.specs.pretraining import Pretrain
+from harness.specs.own_method import range_limits
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.state import State, SupervisedState
 
@@ -30,7 +30,7 @@ class InvariantError(RuntimeError):
     """Raised if a training does not do what its spec says, because continuing would be a waste."""
 
 
-def check_state(state: State | SupervisedState, spec: Pretrain, ranks: Ranks) -> None:
+def check_state(state: State | SupervisedState, spec: PretrainSpec, ranks: Ranks) -> None:
     """Check the networks after an update; raise InvariantError for the first mistake that is found."""
     broken = next(_broken(state, spec, ranks), None)
     if broken:
@@ -48,7 +48,7 @@ class FirstUpdatesCheck:
 
     """
 
-    def __init__(self, expected: Callable[[int], np.ndarray], ranks: Ranks, spec: Pretrain | None = None) -> None:
+    def __init__(self, expected: Callable[[int], np.ndarray], ranks: Ranks, spec: PretrainSpec | None = None) -> None:
         self._expected, self._ranks, self._spec = expected, ranks, spec
         self._kept: list[tuple[int, Tensor, Tensor]] = []
 
@@ -81,7 +81,7 @@ class FirstUpdatesCheck:
         if self._spec is None or not math.isfinite(loss):
             return
         objective = self._spec.objective
-        low, high = limits(objective.method.loss_range) if objective.method else loss_range(self._spec)
+        low, high = range_limits(objective.method.loss_range) if objective.method else loss_range(self._spec)
         if not low - LOSS_RANGE_TOLERANCE <= loss <= high + LOSS_RANGE_TOLERANCE:
             yield f"the loss is {loss:g}, but {(objective.method or objective).name} only allows {low:g} to {high:g}"
 
@@ -94,14 +94,14 @@ def _misread(found: np.ndarray, expected: np.ndarray) -> Iterator[str]:
         yield f"the ranks read {len(found)} images for an update of {len(expected)}, {why}"
 
 
-def _broken(state: State | SupervisedState, spec: Pretrain, ranks: Ranks) -> Iterator[str]:
+def _broken(state: State | SupervisedState, spec: PretrainSpec, ranks: Ranks) -> Iterator[str]:
     if isinstance(state, State):
         yield from _target(state, spec)
         yield from _counts(state, spec)
     yield from _statistics(spec, ranks)
 
 
-def _target(state: State, spec: Pretrain) -> Iterator[str]:
+def _target(state: State, spec: PretrainSpec) -> Iterator[str]:
     own, network = spec.objective.target in ("ema", "constant"), state.target.network
     if own != (network is not None):
         yield f"the target {spec.objective.target} {'needs a' if own else 'must not have a'} network of its own"
@@ -113,20 +113,20 @@ def _target(state: State, spec: Pretrain) -> Iterator[str]:
         yield "a gradient reaches the target network"
 
 
-def _counts(state: State, spec: Pretrain) -> Iterator[str]:
+def _counts(state: State, spec: PretrainSpec) -> Iterator[str]:
     expected = state.updates if spec.objective.target == "ema" else 0
     if state.ema_updates != expected:
         yield f"the target was updated {state.ema_updates} times, not {expected}"
 
 
-def _statistics(spec: Pretrain, ranks: Ranks) -> Iterator[str]:
+def _statistics(spec: PretrainSpec, ranks: Ranks) -> Iterator[str]:
     sharing = dist.get_world_size(ranks.group) if ranks.group is not None else 1
     images = sharing * ranks.plan.microbatch
     if images != spec.schedule.statistics_batch:
         yield f"batch statistics are over {images} images, not {spec.schedule.statistics_batch}"
 
 
-def loss_range(spec: Pretrain) -> tuple[float, float]:
+def loss_range(spec: PretrainSpec) -> tuple[float, float]:
     """Return the lowest and the highest value that the built-in loss of a run with this spec can have.
 
     BYOL's loss is the sum of two squared distances between vectors of length 1, each of which is at most 4. If beta is

@@ -18,7 +18,7 @@ from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
@@ -48,7 +48,7 @@ class Pretraining:
 
     def __init__(
         self,
-        spec: Pretrain,
+        spec: PretrainSpec,
         dataset: Dataset,
         ranks: Ranks,
         online_classifier: bool = False,
@@ -179,7 +179,7 @@ def _spread_and_meet(seen: StepOutputs, ranks: Ranks) -> dict[str, Tensor]:
 
 
 def pretraining_task(
-    spec: Pretrain,
+    spec: PretrainSpec,
     dataset: Dataset,
     ranks: Ranks,
     online_classifier: bool = False,

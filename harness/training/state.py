@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from harness.methods.own_method import OwnMethod
 from harness.models import norm
 from harness.models.heads import MLP, Classifier, EncoderWithProjector, Target, build_classifier, build_predictor
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer
 from harness.training.precision import parameter_dtype
@@ -135,7 +135,7 @@ def copied(state: S) -> S:
     return copy.deepcopy(state, dict(groups))
 
 
-def build_state(spec: Pretrain, device: torch.device, ranks: Ranks) -> State:
+def build_state(spec: PretrainSpec, device: torch.device, ranks: Ranks) -> State:
     """Create the initial state of a pretraining, which depends only on the seed and is equal in every process.
 
     The target network starts as a copy of the online network.
@@ -157,7 +157,7 @@ def build_state(spec: Pretrain, device: torch.device, ranks: Ranks) -> State:
     return state
 
 
-def build_supervised(spec: Pretrain, classes: int, device: torch.device, ranks: Ranks) -> SupervisedState:
+def build_supervised(spec: PretrainSpec, classes: int, device: torch.device, ranks: Ranks) -> SupervisedState:
     """Create the initial state of a supervised pretraining, which depends only on the seed."""
     torch.manual_seed(spec.seed)
     network = build_classifier(spec.model, classes).to(device, parameter_dtype(spec.precision)).train()

@@ -15,7 +15,7 @@ from harness.methods.optimal_predictor import least_squares_prediction
 from harness.methods.supervised import smoothed_cross_entropy
 from harness.models import norm
 from harness.models.heads import pass_views
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.precision import autocast_networks, forward_in_precision
 from harness.training.schedules import peak_learning_rate, tau, total_updates, warmup_and_decay
@@ -26,7 +26,7 @@ from harness.training.state import Learner, State, SupervisedState
 class Plan:
     """The learning rate, and the decay rate tau of the target network, for each update of a pretraining."""
 
-    spec: Pretrain
+    spec: PretrainSpec
     images: int
 
     def __post_init__(self) -> None:
@@ -140,7 +140,9 @@ def descend(state: Learner, plan: Rates, step: int, losses: Iterable[Tensor], ra
     return torch.stack(found).mean()
 
 
-def group_loss(state: State, spec: Pretrain, view1: Tensor, view2: Tensor, ranks: Ranks) -> tuple[Tensor, StepOutputs]:
+def group_loss(
+    state: State, spec: PretrainSpec, view1: Tensor, view2: Tensor, ranks: Ranks
+) -> tuple[Tensor, StepOutputs]:
     """Return the loss and the outputs for images that share batch statistics; each view has its own statistics."""
     views, together = (view1, view2), state.views_together
     with autocast_networks(spec.precision, view1.device):
@@ -161,7 +163,7 @@ def group_loss(state: State, spec: Pretrain, view1: Tensor, view2: Tensor, ranks
 
 
 def _predictions(
-    state: State, spec: Pretrain, online: tuple[Tensor, Tensor], target: tuple[Tensor, Tensor], ranks: Ranks
+    state: State, spec: PretrainSpec, online: tuple[Tensor, Tensor], target: tuple[Tensor, Tensor], ranks: Ranks
 ) -> tuple[Tensor, Tensor]:
     """Return the predictions for both online projections; without a predictor, return the projections themselves."""
     # the online projections of each view are fitted to the target projections of the other view

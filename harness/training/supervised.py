@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
@@ -27,7 +27,7 @@ class Supervised:
 
     name = "pretrain"
 
-    def __init__(self, spec: Pretrain, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(self, spec: PretrainSpec, dataset: Dataset, ranks: Ranks) -> None:
         self.spec, self.ranks = spec, ranks
         self._feed = ViewFeed(spec, (spec.data.views.first,), dataset, ranks)
         self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, spec)

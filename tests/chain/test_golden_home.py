@@ -12,7 +12,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout, checkout_with_golden_home, csv_matches_golden
@@ -50,7 +50,7 @@ def test_tables_and_runs_of_earlier_code(checkout: Checkout, data: Path, monkeyp
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     for key in expand_table("5b", "laptop", seeds=1).runs():
         if before.get(key) != "done":
-            assert execute(key, context).state == "done"
+            assert execute_run(key, context).state == "done"
     spool = runs.attempt_folder(interrupted) / "spool.jsonl"
     assert spool.read_text().startswith(known), "the run must resume from its checkpoint"
     assert [point.step for point in MetricLog(spool).read()] == list(range(1, UPDATES + 1))

@@ -23,7 +23,7 @@ import pytest
 from harness.core.signals import RESUME_HINT
 from harness.execution.context import RunContext
 from harness.execution.progress_file import read_progress
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.tracking.lease import read_lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
@@ -281,7 +281,7 @@ def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path
         if done[key].environment["world"] == 2:
             on_two_ranks(rank_main, key, place)
         else:
-            execute(key, place)
+            execute_run(key, place)
     undisturbed = RunsFolder(home / "runs")
     for key, record in records(undisturbed).items():
         assert record.results == done[key].results
@@ -293,7 +293,7 @@ def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path
 
 def rank_main(_rank: int, key: str, place: RunContext) -> None:
     """Execute a run as one of its two ranks."""
-    execute(key, place)
+    execute_run(key, place)
 
 
 @pytest.mark.soak

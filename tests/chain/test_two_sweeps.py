@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
@@ -44,7 +44,7 @@ def test_two_simultaneous_sweeps(isolation: tuple[str, ...], tmp_path: Path) -> 
         record = runs.read(key)
         assert record is not None
         assert record.state == "done"
-        assert record.results == execute(key, context).results, "the other sweep has changed a number"
+        assert record.results == execute_run(key, context).results, "the other sweep has changed a number"
         assert MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()[1] == 0, (
             "both sweeps have started this run"
         )

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand_table
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
@@ -47,7 +47,7 @@ def home_with_garbage(
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     subject = expand_table("5b", "laptop", seeds=1).members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
     other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)
     for folder in (spent, other):

@@ -9,7 +9,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.specs.base import Spec
-from harness.specs.run_key import plain, run_key
+from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.record import Record
 from harness.tracking.results_file import write_results_file
 from tests.support.sample_report import InMemoryResults
@@ -21,7 +21,7 @@ def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
 
     def hold(spec: Spec, **results: float) -> None:
         facts = {"state": "done", "commit": "c", "environment": {}, "started_unix_s": 0.0}
-        held.hold(Record(key=run_key(spec), kind=spec.kind, spec=plain(spec), results=results, **facts))
+        held.hold(Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts))
 
     for cell, accuracies in cells.items():
         for member, accuracy in zip(expand_table("5b", "laptop", cell=cell).members, accuracies, strict=False):

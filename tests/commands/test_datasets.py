@@ -13,8 +13,8 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import copy_declarations
@@ -37,8 +37,15 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def pretrained(home: Path, table: str, profile: str) -> None:
     """Write records as if all pretrainings of a table had finished."""
     for key, spec in expand_table(table, profile).runs().items():
-        if isinstance(spec, Pretrain):
-            facts = {"key": key, "kind": spec.kind, "state": "done", "spec": plain(spec), "commit": "", "results": {}}
+        if isinstance(spec, PretrainSpec):
+            facts = {
+                "key": key,
+                "kind": spec.kind,
+                "state": "done",
+                "spec": to_json_value(spec),
+                "commit": "",
+                "results": {},
+            }
             RunsFolder(home / "runs").write(Record(**facts, environment={}, started_unix_s=1.0))  # type: ignore[arg-type]
 
 

@@ -15,9 +15,9 @@ from harness.commands import import_
 from harness.config.expand import expand_table
 from harness.config.sweep_file import sweep_folder
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.planning.site import read_site
-from harness.specs.imported import Imported
+from harness.specs.imported import ImportedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
@@ -35,7 +35,7 @@ def test_imported_encoders_are_compared(
     assert main(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--name", "theirs", "--plan"]) == 0
     expansion = expand_table("theirs", "laptop")
     assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
-    assert all(isinstance(member.subject, Imported) for member in expansion.members)
+    assert all(isinstance(member.subject, ImportedEncoderSpec) for member in expansion.members)
     assert len(expansion.runs()) == 4
     runs = read_site().runs
     for score, member in enumerate(expansion.members):
@@ -66,7 +66,7 @@ def test_released_encoders_stand_beside_their_published_results(
     assert main(["evaluate", *files, "--name", "released", "--plan"]) == 0
     runs, member = read_site().runs, expand_table("released", "laptop").members[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
-    ours = execute(write_spec(runs, member.evaluation), context).results["linear_imagenet.top1"]
+    ours = execute_run(write_spec(runs, member.evaluation), context).results["linear_imagenet.top1"]
     capfd.readouterr()
     assert main(["report", "released"]) == 0
     said = capfd.readouterr().out

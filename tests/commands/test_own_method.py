@@ -12,7 +12,7 @@ import pytest
 from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
@@ -31,7 +31,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shutil.copy(EXAMPLE_METHODS["barlow_twins"], "mine.py")
 
 
-def subjects(sweep: str) -> list[Pretrain]:
+def subjects(sweep: str) -> list[PretrainSpec]:
     """Return the pretrainings of a sweep."""
     return [member.pretraining for member in expand_table(sweep, "laptop").members if member.pretraining]
 

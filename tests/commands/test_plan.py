@@ -19,7 +19,7 @@ from harness.planning.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
 from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 
@@ -42,7 +42,7 @@ def finished(home: Path) -> str:
         key=member.subject_key,
         kind="pretrain",
         state="done",
-        spec=plain(member.subject),
+        spec=to_json_value(member.subject),
         commit="",
         environment={"device": "NVIDIA H100 80GB HBM3"},
         started_unix_s=1.0,
@@ -215,7 +215,7 @@ def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home
     """Check that a finished table costs nothing, fits into any budget, and is not marked as having an assumed cost."""
     expansion = expand_table("5b", "imagenet", 1, "byol")
     for key, spec in expansion.runs().items():
-        facts: Any = {"key": key, "kind": spec.kind, "spec": plain(spec), "commit": "", "environment": {}}
+        facts: Any = {"key": key, "kind": spec.kind, "spec": to_json_value(spec), "commit": "", "environment": {}}
         RunsFolder(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))
     request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--budget-gpu-hours", "0", "--gpus", "1")
     data = told(capsys, *request)

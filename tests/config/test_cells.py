@@ -16,10 +16,10 @@ from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
-from harness.specs.linear import Linear
-from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain
-from harness.specs.untrained import RandomEncoder
+from harness.specs.linear import LinearSpec
+from harness.specs.logistic import LogisticSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 from tests.support import CHECKOUT
 
 Edit = Callable[[str, str, str], None]
@@ -27,8 +27,8 @@ Write = Callable[[str], None]
 RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").glob("*.yaml"))
 
 
-def _subjects(expansion: ExpandedTable) -> dict[str, Pretrain]:
-    return {m.cell: m.subject for m in expansion.members if m.seed == 0 and isinstance(m.subject, Pretrain)}
+def _subjects(expansion: ExpandedTable) -> dict[str, PretrainSpec]:
+    return {m.cell: m.subject for m in expansion.members if m.seed == 0 and isinstance(m.subject, PretrainSpec)}
 
 
 def test_the_baseline_has_the_values_of_the_paper() -> None:
@@ -188,7 +188,7 @@ def test_a_cell_can_set_optional_fields(table: Write) -> None:
     """Check that a cell can set optional fields that its recipe does not name."""
     table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
     member = expand_table("5b", "laptop", 1, "only").members[0]
-    assert isinstance(member.subject, Pretrain)
+    assert isinstance(member.subject, PretrainSpec)
     assert (member.subject.objective.normalization, member.subject.schedule.decay) == ("none", "none")
     assert member.evaluation.optimizer == "adam"
 
@@ -255,8 +255,8 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     """Check that a cell can use another evaluation than the rest of its table, as in Table 13."""
     table("  - {id: a}\n  - {id: b, evaluation: linear_places365, evaluate: {epochs: 90}}\n")
     a, b = (member.evaluation for member in expand_table("5b", "imagenet", 1).members)
-    assert isinstance(a, Linear)
-    assert isinstance(b, Linear)
+    assert isinstance(a, LinearSpec)
+    assert isinstance(b, LinearSpec)
     assert a.subject == b.subject
     assert (a.evaluation, a.data.dataset, a.epochs) == ("linear_imagenet", "imagenet", 80)
     assert (b.evaluation, b.data.dataset, b.epochs) == ("linear_places365", "places365", 90)
@@ -295,8 +295,8 @@ def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
     for profile, crop, flip in (("imagenet", (0.08, 1.0), 0.5), ("laptop", (0.4, 1.0), 0.0)):
         plain, changed = (member.evaluation for member in expand_table("5b", profile, 1).members[:2])
         subject = _subjects(expand_table("5b", profile, 1))["plain"]
-        assert isinstance(plain, Linear)
-        assert isinstance(changed, Linear)
+        assert isinstance(plain, LinearSpec)
+        assert isinstance(changed, LinearSpec)
         assert plain.data.view is None
         assert changed.data.view == replace(subject.data.views.first, crop_area=crop, flip=flip)
         assert (changed.data.crop_area, changed.data.flip) == (crop, flip)
@@ -333,7 +333,7 @@ def test_the_untrained_encoder() -> None:
     rows = [member for member in full.members if member.cell == UNTRAINED_CELL]
     assert full.cells[-1] == UNTRAINED_CELL
     assert [member.seed for member in rows] == [0, 1, 2]
-    assert all(isinstance(member.subject, RandomEncoder) for member in rows)
+    assert all(isinstance(member.subject, UntrainedEncoderSpec) for member in rows)
     assert not {member.subject_key for member in rows} & full.runs().keys()
     assert UNTRAINED_CELL not in expand_table("5b", "imagenet").cells
     assert UNTRAINED_CELL not in declared_cell_ids("5b")
@@ -348,7 +348,7 @@ def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
         assert [spec.kind for spec in expansion.runs().values()] == ["linear"] * len(expansion.runs())
     encoders = [member.subject for member in expansion.members]
     assert encoders == [
-        RandomEncoder(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
+        UntrainedEncoderSpec(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
         for encoder in ("resnet50", "resnet18")
         for seed in (0, 1)
     ]
@@ -391,8 +391,8 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
     found = expand_table("5b", "imagenet", 1)
     assert found.cells == ("dtd_0.9", "dtd_0.99", "pets_0.9", "pets_0.99")
     for member in found.members:
-        assert isinstance(member.subject, Pretrain)
-        assert isinstance(member.evaluation, Logistic)
+        assert isinstance(member.subject, PretrainSpec)
+        assert isinstance(member.evaluation, LogisticSpec)
         assert member.cell == f"{member.evaluation.data.dataset}_{member.subject.objective.tau_base}"
 
 

@@ -12,14 +12,14 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
-from harness.specs.choice import Choice
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.depth import Depth
-from harness.specs.detection import Detection
-from harness.specs.kinds import spec_from
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain
-from harness.specs.segmentation import Segmentation
+from harness.specs.depth import DepthSpec
+from harness.specs.detection import DetectionSpec
+from harness.specs.kinds import parse_spec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
+from harness.specs.segmentation import SegmentationSpec
 
 Edit = Callable[[str, str, str], None]
 RECORDS = {"segmentation": "mask", "detection": "boxes", "depth": "depth"}
@@ -37,11 +37,11 @@ def test_the_segmentation_protocol_of_the_paper() -> None:
     and `valid` together.
     """
     member = expand_table("4a", "imagenet", cell="byol_segmentation").members[0]
-    tried = [one for one in member.candidates if isinstance(one, Segmentation)]
+    tried = [one for one in member.candidates if isinstance(one, SegmentationSpec)]
     np.testing.assert_allclose([one.learning_rate for one in tried], np.logspace(-3, -1, 5), rtol=2e-5)
     assert {(one.steps, one.batch, one.crop, one.weight_decay) for one in tried} == {(30_000, 16, 513, 1e-4)}
     assert {(one.scales, one.drops, one.data.train) for one in tried} == {((0.5, 2.0), (0.7, 0.9), "train")}
-    assert isinstance(member.evaluation, Choice)
+    assert isinstance(member.evaluation, ChoiceSpec)
     assert (member.evaluation.retrain, member.evaluation.evaluation) == ("train+valid", "segmentation")
     assert DATASETS[member.evaluation.data.dataset].valid_images == 2119
     assert member.at_paper_scale
@@ -50,13 +50,13 @@ def test_the_segmentation_protocol_of_the_paper() -> None:
 def test_the_detection_and_depth_protocols_of_the_paper() -> None:
     """Check the paper's settings for detection on VOC 2007's trainval and for depth on all training frames of NYU."""
     detection = expand_table("4a", "imagenet", cell="byol_detection").members[0].evaluation
-    assert isinstance(detection, Detection)
+    assert isinstance(detection, DetectionSpec)
     assert [round(drop * detection.steps) for drop in detection.drops] == [1_000_000, 1_200_000]
     assert (detection.steps, detection.edges, detection.learning_rate) == (1_500_000, (480, 1024), 1e-3)
     assert not detection.frozen, "the main text of the paper fine-tunes the encoder"
     assert DATASETS[detection.data.dataset].images(detection.data.train) == 5011
     depth = expand_table("4b", "imagenet", cell="byol").members[0].evaluation
-    assert isinstance(depth, Depth)
+    assert isinstance(depth, DepthSpec)
     assert (depth.steps, depth.batch, depth.learning_rate, depth.weight_decay) == (7500, 256, 0.16, 5e-4)
     assert (depth.frame, depth.crop) == ((240, 320), (228, 304))
     assert DATASETS[depth.data.dataset].test_images == 654
@@ -69,7 +69,7 @@ def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
     for profile, before in keys.items():
         expansion = expand_table("4b", profile)
         spec = expansion.members[0].evaluation
-        assert isinstance(spec, Depth)
+        assert isinstance(spec, DepthSpec)
         twin = "-stand-in" if profile == "laptop" else ""
         assert spec.data.dataset == f"nyu-depth-labelled{twin}"
         assert not set(evaluations(expansion, "byol")) & set(before)
@@ -114,7 +114,7 @@ def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
             assert facts.record == RECORDS[member.evaluation.evaluation]
             assert facts.stand_in == (profile == "laptop")
             assert member.at_paper_scale == (profile == "imagenet")
-            assert isinstance(member.subject, Pretrain)
+            assert isinstance(member.subject, PretrainSpec)
 
 
 def test_the_detection_table_has_different_runs() -> None:
@@ -126,7 +126,7 @@ def test_the_detection_table_has_different_runs() -> None:
     )
     assert len({member.evaluation_key for member in rows.values()}) == 3
     changed = {name: member.evaluation for name, member in rows.items()}
-    assert all(isinstance(spec, Detection) for spec in changed.values())
+    assert all(isinstance(spec, DetectionSpec) for spec in changed.values())
     assert [spec.frozen for spec in changed.values()] == [False, True, False]  # type: ignore[union-attr]  # asserted
 
 
@@ -134,7 +134,7 @@ def test_the_detection_table_has_different_runs() -> None:
 def test_a_spec_can_be_converted_and_read_back(table: str, cell: str) -> None:
     """Check that a run's settings survive conversion to plain data and back, as when they are sent to a worker."""
     for spec in expand_table(table, "laptop", 1, cell).runs().values():
-        assert spec_from(plain(spec)) == spec
+        assert parse_spec(to_json_value(spec)) == spec
 
 
 MISTAKES = [

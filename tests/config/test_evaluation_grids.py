@@ -12,16 +12,16 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
-from harness.specs.choice import Choice
+from harness.specs.choice import ChoiceSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.untrained import UntrainedEncoderSpec
 
 
 def keys_of(expansion: ExpandedTable) -> list[tuple[str, ...]]:
     """Return, for each evaluation, the keys of the runs from which it selects the best."""
     found = []
     for member in expansion.members:
-        assert isinstance(member.evaluation, Choice)
+        assert isinstance(member.evaluation, ChoiceSpec)
         found.append(member.evaluation.candidates)
     return found
 
@@ -47,7 +47,7 @@ def test_runs_are_listed_after_those_on_which_they_depend() -> None:
     assert "pretrain" not in kinds[kinds.count("pretrain") :]
     seen: set[str] = set(expansion.subjects()) - set(runs)  # keys of untrained encoders, which need no run
     for key, spec in runs.items():
-        needed = spec.candidates if isinstance(spec, Choice) else (getattr(spec, "subject", None),)
+        needed = spec.candidates if isinstance(spec, ChoiceSpec) else (getattr(spec, "subject", None),)
         assert {one for one in needed if one} <= seen
         seen.add(key)
     assert [key for member in expansion.members for key in member.keys if key not in seen] == []
@@ -86,7 +86,7 @@ def test_the_candidates_of_transfer() -> None:
     np.testing.assert_allclose(tried, expected, rtol=2e-5)
     assert {(one.steps, one.epochs, one.batch, one.momentum) for one in member.candidates} == {(20_000, None, 256, 0.9)}
     assert {(one.statistics_steps, one.data.train) for one in member.candidates} == {(10.0, "train")}
-    assert isinstance(member.evaluation, Choice)
+    assert isinstance(member.evaluation, ChoiceSpec)
     assert (member.evaluation.retrain, member.evaluation.evaluation) == ("train+valid", "transfer")
     assert member.at_paper_scale
 
@@ -103,7 +103,7 @@ def test_the_number_of_runs_of_table_3() -> None:
 def test_an_untrained_encoder_can_be_fine_tuned() -> None:
     """Check that the row `Random init` fine-tunes an untrained encoder, with the same settings to try as for BYOL."""
     random, byol = (expand_table("3", "imagenet", cell=f"finetune_{one}_pets").members[0] for one in ("random", "byol"))
-    assert random.subject == RandomEncoder(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
+    assert random.subject == UntrainedEncoderSpec(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
     moved = [replace(one, subject=byol.subject_key) for one in random.candidates]
     assert tuple(moved) == byol.candidates
     assert random.at_paper_scale

@@ -10,7 +10,7 @@ import pytest
 from harness.config.method_file import read_method_copy, read_method_settings
 from harness.core.errors import ConfigError
 from harness.specs.own_method import MethodSource
-from harness.specs.run_key import plain
+from harness.specs.run_key import to_json_value
 
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
@@ -36,7 +36,11 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
     assert found["objective.settings"] == {"a": 1.0, "b": -2, "c": True, "d": "x"}
     assert isinstance(found["objective.settings"]["a"], float)
     sha256 = hashlib.sha256(text.encode()).hexdigest()
-    assert plain(MethodSource(**found["objective.method"])) == {"interface": 1, "name": "mine", "sha256": sha256}
+    assert to_json_value(MethodSource(**found["objective.method"])) == {
+        "interface": 1,
+        "name": "mine",
+        "sha256": sha256,
+    }
     assert (found["objective.predictor"], found["objective.target"]) == (True, "ema")
 
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from harness.config.expand import expand_table
 from harness.config.rehearsal import shorten_for_rehearsal
 from harness.config.table_file import table_ids
-from harness.specs.choice import Choice
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.choice import ChoiceSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 
 
@@ -27,9 +27,9 @@ def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
     assert not short.runs().keys() & whole.runs().keys()
     for key, spec in short.runs().items():
         assert run_key(spec) == key
-        if isinstance(spec, Choice):
+        if isinstance(spec, ChoiceSpec):
             assert set(spec.candidates) <= short.runs().keys()
-        assert not isinstance(spec, Pretrain) or spec.schedule.epochs == 2
+        assert not isinstance(spec, PretrainSpec) or spec.schedule.epochs == 2
 
 
 def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
@@ -41,7 +41,7 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
     kinds = [spec.kind for spec in short.runs().values()]
     assert (kinds.count("pretrain"), kinds.count("linear")) == (8, 1)
     (five_a,) = shorten_for_rehearsal([expand_table("5a", "imagenet", seeds=1)])
-    assert sum(isinstance(spec, Pretrain) for spec in five_a.runs().values()) == 3, (
+    assert sum(isinstance(spec, PretrainSpec) for spec in five_a.runs().values()) == 3, (
         "there are three forms: tau is 0, 1, or between them"
     )
 
@@ -51,7 +51,7 @@ def test_runs_that_differ_in_memory_have_separate_short_runs(field: str) -> None
     """Check that a rehearsal has separate short runs for settings that need different amounts of memory."""
     whole = expand_table("5b", "imagenet", seeds=1, cell="byol")
     (member,) = whole.members
-    assert isinstance(member.evaluation, Linear)
+    assert isinstance(member.evaluation, LinearSpec)
     other = replace(member.evaluation, **{field: {"batch": 2048, "learning_rates": (0.1, 0.2)}[field]})
     both = replace(whole, members=(member, replace(member, cell="other", evaluation=other)))
     (short,) = shorten_for_rehearsal([both])

@@ -18,8 +18,8 @@ from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from tests.support import GOLDEN_FOLDER
 
 # For each table of the papers: the number of rows, the number of values, their sum, and the sum of the values after ±.
@@ -214,7 +214,7 @@ def test_the_cells_of_a_table_have_different_runs(table: str, profile: str) -> N
 
 
 TIMES = "\N{MULTIPLICATION SIGN}"
-Said = Callable[[Pretrain], object]
+Said = Callable[[PretrainSpec], object]
 SAID: dict[tuple[str, str], Said] = {
     ("5a", "tau"): lambda s: {"constant": 1, "ema": s.objective.tau_base, "stop_gradient": 0}[s.objective.target],
     ("1b", "architecture"): lambda s: s.model.encoder.replace("resnet", "ResNet-"),
@@ -253,7 +253,7 @@ def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTabl
     """Check that the settings printed in a table's row are those with which the row's network is trained."""
     rows = _labels(table, column)
     for member in paper_scale[table].members:
-        if isinstance(member.subject, Pretrain):
+        if isinstance(member.subject, PretrainSpec):
             assert SAID[table, column](member.subject) == rows[member.cell], member.cell
 
 
@@ -262,8 +262,8 @@ def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict
     views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
     for member in paper_scale["7"].members:
         evaluation, subject = member.evaluation, member.subject
-        assert isinstance(evaluation, Linear)
-        assert isinstance(subject, Pretrain)
+        assert isinstance(evaluation, LinearSpec)
+        assert isinstance(subject, PretrainSpec)
         assert evaluation.data.view == (subject.data.views.first if views[member.cell] else None)
         changed = (evaluation.logit_clip, evaluation.logit_penalty)
         assert changed == ((20.0, 1e-2) if logits[member.cell] else (None, 0.0))
@@ -283,7 +283,7 @@ def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expanded
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
     for member in paper_scale[table].members:
-        assert isinstance(member.subject, Pretrain)
+        assert isinstance(member.subject, PretrainSpec)
         assert TITLED[table](member.subject) == titles[member.cell], member.cell
 
 
@@ -311,7 +311,7 @@ def _labels(table: str, column: str) -> dict[str, LabelValue]:
     return said
 
 
-def _difference(one: Pretrain, other: Pretrain) -> set[str]:
+def _difference(one: PretrainSpec, other: PretrainSpec) -> set[str]:
     def flat(value: object, key: str) -> dict[str, object]:
         if isinstance(value, dict):
             return {k: v for name, item in value.items() for k, v in flat(item, f"{key}.{name}").items()}
@@ -323,7 +323,7 @@ def _difference(one: Pretrain, other: Pretrain) -> set[str]:
 
 def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
-    runs = [m.subject for m in paper_scale["simclr_steps"].members if isinstance(m.subject, Pretrain)]
+    runs = [m.subject for m in paper_scale["simclr_steps"].members if isinstance(m.subject, PretrainSpec)]
     steps = [_difference(one, other) for one, other in pairwise(runs)]
     assert steps == [{"objective.scaled"}, {"model.projector"}, {"model.projector"}, {"model.output_norm"}]
     keys = list(_keys(paper_scale["simclr_steps"]).values())
@@ -334,7 +334,7 @@ def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
 def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
     baseline = next(m.subject for m in paper_scale["5b"].members if m.cell == "byol")
-    assert isinstance(baseline, Pretrain)
+    assert isinstance(baseline, PretrainSpec)
     for table, prefixes in {
         "5a": ("objective.target", "objective.tau_base"),
         "14a": ("model.projector", "model.predictor"),
@@ -349,7 +349,7 @@ def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, Expande
         "22": ("objective.target", "objective.tau_base", "optimizer.pr"),
     }.items():
         for member in paper_scale[table].members:
-            if isinstance(member.subject, Pretrain) and not member.cell.startswith("simclr"):
+            if isinstance(member.subject, PretrainSpec) and not member.cell.startswith("simclr"):
                 assert all(key.startswith(prefixes) for key in _difference(baseline, member.subject)), member.cell
 
 
@@ -358,7 +358,9 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
     """Check that the values that a table compares, such as learning rates, have the paper's order at every profile."""
     for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
         rows = _labels(table, column)
-        runs = {m.cell: m.subject for m in expand_table(table, profile, 1).members if isinstance(m.subject, Pretrain)}
+        runs = {
+            m.cell: m.subject for m in expand_table(table, profile, 1).members if isinstance(m.subject, PretrainSpec)
+        }
         cells = sorted((cell for cell in runs if "simclr" not in cell), key=lambda cell: float(str(rows[cell])))
         values = [float(str(SAID[table, column](runs[cell]))) for cell in cells]
         assert values == sorted(values), table

@@ -8,11 +8,11 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment_files import profile_names
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.specs.choice import Choice
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain
-from harness.specs.untrained import RandomEncoder
+from harness.specs.logistic import LogisticSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 
 
 def _layout(table: str) -> TableLayout:
@@ -28,7 +28,7 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     transfers = [
         (member.cell, member.evaluation.data.dataset)
         for member in expand_table(table, profile).members
-        if isinstance(member.evaluation, Logistic | Choice) and member.evaluation.evaluation == "transfer"
+        if isinstance(member.evaluation, LogisticSpec | ChoiceSpec) and member.evaluation.evaluation == "transfer"
     ]
     assert len(transfers) == {"3": 60, "13": 33}[table]
     for cell, dataset in transfers:
@@ -40,12 +40,12 @@ def test_the_rows_name_the_protocol_and_the_method() -> None:
     """Check that the rows of Table 3 name the protocol and the method of their runs."""
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
     for member in expand_table("3", "imagenet").members:
-        logistic, subject = isinstance(member.evaluation, Logistic), member.subject
+        logistic, subject = isinstance(member.evaluation, LogisticSpec), member.subject
         assert rows[member.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
-        if isinstance(subject, RandomEncoder):
+        if isinstance(subject, UntrainedEncoderSpec):
             assert (rows[member.cell]["method"], subject.encoder) == ("Random init", "resnet50")
             continue
-        assert isinstance(subject, Pretrain)
+        assert isinstance(subject, PretrainSpec)
         assert rows[member.cell]["method"] == ("BYOL" if subject.objective.predictor else "SimCLR (repro)")
         assert (subject.schedule.epochs, subject.data.dataset) == (1000, "imagenet")
 

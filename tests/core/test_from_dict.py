@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from harness.config.expand import expand_table
 from harness.core.from_dict import StructureError, format_yaml_number, from_dict, unknown_name_message
 from harness.specs.base import Spec
-from harness.specs.kinds import spec_from
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
+from harness.specs.kinds import parse_spec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -142,7 +142,7 @@ BASES: list[Spec] = [
 @given(specs())
 def test_a_spec_survives_json(spec: Spec) -> None:
     """Check that a spec sent to a worker as JSON arrives unchanged and with the same key."""
-    arrived = spec_from(json.loads(json.dumps(plain(spec))))
+    arrived = parse_spec(json.loads(json.dumps(to_json_value(spec))))
     assert arrived == spec
     assert run_key(arrived) == run_key(spec)
 
@@ -150,8 +150,8 @@ def test_a_spec_survives_json(spec: Spec) -> None:
 @given(st.integers(1, 10**6))
 def test_a_whole_number_equals_a_real_number(value: int) -> None:
     """Check that the values `1` and `1.0` of a setting of type float give the same run key."""
-    raw = plain(BASES[0])
-    as_int = from_dict(Pretrain, {**raw, "optimizer": {**raw["optimizer"], "base_lr": value}})
-    as_float = from_dict(Pretrain, {**raw, "optimizer": {**raw["optimizer"], "base_lr": float(value)}})
+    raw = to_json_value(BASES[0])
+    as_int = from_dict(PretrainSpec, {**raw, "optimizer": {**raw["optimizer"], "base_lr": value}})
+    as_float = from_dict(PretrainSpec, {**raw, "optimizer": {**raw["optimizer"], "base_lr": float(value)}})
     assert run_key(as_int) == run_key(as_float)
     assert type(as_int.optimizer.base_lr) is float

@@ -5,13 +5,13 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 
 
 @pytest.fixture
-def second_view() -> View:
+def second_view() -> ViewSpec:
     """Return the paper's settings for the second view (T' in Table 6), in which every augmentation can occur."""
-    return View(
+    return ViewSpec(
         crop_area=(0.08, 1.0),
         flip=0.5,
         jitter=0.8,

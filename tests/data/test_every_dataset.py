@@ -21,10 +21,10 @@ from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.source import SourceImage as Stored
-from harness.specs.datasets import STAND_IN
+from harness.specs.datasets import STAND_IN_SUFFIX
 
 SIZE = 48
-NAMES = [name + STAND_IN for name in READERS]
+NAMES = [name + STAND_IN_SUFFIX for name in READERS]
 
 
 def silent(_text: str) -> None:
@@ -87,7 +87,7 @@ def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, mon
     """Check that ImageNet gives the same splits and the same batches from folders and from parquet files."""
     from harness.data.readers import imagenet  # noqa: PLC0415 - the other tests use the catalogue
 
-    name = "imagenet" + STAND_IN
+    name = "imagenet" + STAND_IN_SUFFIX
     folders = {}
     for form, write in (("tree", imagenet.write_stand_in), ("shards", imagenet.write_stand_in_parquet)):
         monkeypatch.setattr(imagenet, "write_stand_in", write)
@@ -108,7 +108,7 @@ def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, mon
 
 def test_subsets_are_read_without_a_copy(tmp_path: Path) -> None:
     """Check that subsets of ImageNet can be read without copying the dataset's file."""
-    name = "imagenet" + STAND_IN
+    name = "imagenet" + STAND_IN_SUFFIX
     prepare_dataset(name, tmp_path, silent)
     dataset = open_dataset(name, tmp_path)
     names = (dataset.folder / "names.txt").read_text().splitlines()

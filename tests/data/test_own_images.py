@@ -31,7 +31,7 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
 from harness.planning.machines import find_machine
 from harness.planning.throughput import measured_speeds
-from harness.specs.datasets import DATASETS, find_own
+from harness.specs.datasets import DATASETS, register_own_datasets
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.data.test_every_dataset import middle, silent
@@ -250,7 +250,7 @@ def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
     write_file(folder / "rose/3.jpg", b"text")
     prepare_own_dataset("mine", tmp_path, silent, folder, skip_broken=True)
     del DATASETS["mine"]
-    find_own(tmp_path)
+    register_own_datasets(tmp_path)
     assert sum(open_dataset("mine", tmp_path).manifest.counts.values()) == len(FILES) - 1
 
 

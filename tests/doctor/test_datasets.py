@@ -16,8 +16,8 @@ from harness.planning.cost_model import MachineSpeeds
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.planning.site import Site
-from harness.specs.evaluation_data import FinetuneData
-from harness.specs.finetune import Finetune
+from harness.specs.evaluation_data import RandomCropData
+from harness.specs.finetune import FinetuneSpec
 from harness.tracking.runs_folder import RunsFolder
 
 
@@ -80,9 +80,9 @@ def test_a_missing_list_of_labels(here: Site, data: Path) -> None:
     """Check that a missing list of labelled images is reported with the command that adds it."""
     shutil.copytree(data / "digits", here.data / "digits")
     plan = plan_of("2a", "laptop", here)
-    run = next(one for one in plan.runs if isinstance(one.spec, Finetune))
-    assert isinstance(run.spec, Finetune)
-    assert isinstance(run.spec.data, FinetuneData)
+    run = next(one for one in plan.runs if isinstance(one.spec, FinetuneSpec))
+    assert isinstance(run.spec, FinetuneSpec)
+    assert isinstance(run.spec.data, RandomCropData)
     spec = replace(run.spec, data=replace(run.spec.data, dataset="digits", train="mine-1"))
     (told,) = check_datasets(replace(plan, runs=(replace(run, spec=spec),)), (), here)
     assert (told.state, "has no list of images mine-1" in told.found) == ("fail", True)

@@ -10,11 +10,11 @@ import pytest
 from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.specs.linear import Linear
+from harness.specs.linear import LinearSpec
 
 
 @pytest.fixture
-def spec() -> Linear:
+def spec() -> LinearSpec:
     """Return Table 5b's linear evaluation at the small scale `laptop`, shortened to one epoch (8 updates)."""
     return replace(expand_table("5b", "laptop", seeds=1, cell="byol").members[0].evaluation, epochs=1)
 

@@ -20,14 +20,14 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_depth
-from harness.evaluation.depth import DepthTraining, filters
+from harness.evaluation.depth import DepthTraining, decoder_filters
 from harness.evaluation.seal import Seal
 from harness.models.norm import update_running_stats
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
-from harness.specs.depth import Depth
-from harness.specs.evaluation_data import SceneData
+from harness.specs.depth import DepthSpec
+from harness.specs.evaluation_data import DenseData
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run
@@ -45,14 +45,14 @@ def nyu(data: Path) -> Dataset:
 
 
 @pytest.fixture
-def spec() -> Depth:
+def spec() -> DepthSpec:
     """Return an evaluation with the paper's colour changes, but with small frames and batches."""
-    return Depth(
+    return DepthSpec(
         kind="depth",
         evaluation="depth",
         evaluation_version=1,
         subject="0" * 16,
-        data=SceneData(
+        data=DenseData(
             dataset=STAND_IN, train="train+valid", select="valid", test="test", **DATASETS[STAND_IN].identity()
         ),
         frame=(36, 48),
@@ -71,14 +71,14 @@ def spec() -> Depth:
     )
 
 
-def begun(spec: Depth, nyu: Dataset) -> DepthTraining:
+def begun(spec: DepthSpec, nyu: Dataset) -> DepthTraining:
     """Return a new training that starts from a fixed random encoder."""
     torch.manual_seed(5)
     return DepthTraining(spec, ResNet("resnet_tiny"), nyu, Ranks.join(spec.batch, spec.batch, threads=2))
 
 
 @pytest.fixture
-def task(spec: Depth, nyu: Dataset) -> Iterator[DepthTraining]:
+def task(spec: DepthSpec, nyu: Dataset) -> Iterator[DepthTraining]:
     made = begun(spec, nyu)
     yield made
     made.close()
@@ -93,7 +93,7 @@ def plain_loss(predicted: Tensor, depth: Tensor) -> Tensor:
 
 
 @pytest.mark.usefixtures("float64")
-def test_first_updates_equal_plain_torch(nyu: Dataset, spec: Depth) -> None:
+def test_first_updates_equal_plain_torch(nyu: Dataset, spec: DepthSpec) -> None:
     """Check the first updates against plain torch: constant learning rate, momentum, weight decay on weights only.
 
     Pixels without a measured depth do not count in the loss.
@@ -130,7 +130,7 @@ def errors(said: list[np.ndarray], truth: list[np.ndarray]) -> dict[str, float]:
     return {**within, "rms": np.sqrt(((d - p) ** 2).mean()), "rel": (np.abs(d - p) / d).mean()}
 
 
-def centres(nyu: Dataset, spec: Depth, split: str) -> list[np.ndarray]:
+def centres(nyu: Dataset, spec: DepthSpec, split: str) -> list[np.ndarray]:
     """Return the depths of a split, cropped like the images that a network gets."""
     scenes = DenseLoader(nyu, split, 1)
     (found,) = scenes.batches(np.arange(len(scenes)), 100, DepthTestTransform(spec.frame, spec.crop))
@@ -139,7 +139,7 @@ def centres(nyu: Dataset, spec: Depth, split: str) -> list[np.ndarray]:
 
 
 @pytest.mark.soak
-def test_it_learns(nyu: Dataset, spec: Depth, tmp_path: Path) -> None:
+def test_it_learns(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
     """Check that 100 updates give much smaller errors than predicting the mean depth everywhere.
 
     Compared with predicting the mean, the errors `rms` and `rel` must be a third lower, and only a quarter as many
@@ -186,7 +186,7 @@ def test_the_score_of_the_test_split(nyu: Dataset, task: DepthTraining, tmp_path
     assert recorded["candidates"] == ["as printed"]
 
 
-def test_training_uses_only_its_split(nyu: Dataset, spec: Depth) -> None:
+def test_training_uses_only_its_split(nyu: Dataset, spec: DepthSpec) -> None:
     """Check that training uses all frames of its split and no others."""
     for split, frames in (("train", 24), ("train+valid", 30)):
         task = begun(replace(spec, data=replace(spec.data, train=split), steps=8), nyu)
@@ -196,7 +196,7 @@ def test_training_uses_only_its_split(nyu: Dataset, spec: Depth) -> None:
         task.close()
 
 
-def test_a_resumed_training_gives_the_same_results(spec: Depth, nyu: Dataset, tmp_path: Path) -> None:
+def test_a_resumed_training_gives_the_same_results(spec: DepthSpec, nyu: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     resumes(lambda: begun(spec, nyu), on_the_test, tmp_path, (1, 4))
 
@@ -220,12 +220,12 @@ def test_a_nan_loss_ends_the_training(task: DepthTraining) -> None:
 def test_the_width_of_the_decoder() -> None:
     """Check the decoder's widths: 512, 256, 128 and 64 for ResNet-50, and in proportion for other encoders."""
     with torch.device("meta"):
-        assert filters(ResNet("resnet50")) == UP_PROJECTION_FILTERS == (512, 256, 128, 64)
-        assert filters(ResNet("resnet50", 2)) == (1024, 512, 256, 128)
-        assert filters(ResNet("resnet_tiny")) == (16, 8, 4, 2)
+        assert decoder_filters(ResNet("resnet50")) == UP_PROJECTION_FILTERS == (512, 256, 128, 64)
+        assert decoder_filters(ResNet("resnet50", 2)) == (1024, 512, 256, 128)
+        assert decoder_filters(ResNet("resnet_tiny")) == (16, 8, 4, 2)
 
 
-def shared(spec: Depth, nyu: Dataset, folder: Path) -> dict[str, Any]:
+def shared(spec: DepthSpec, nyu: Dataset, folder: Path) -> dict[str, Any]:
     """Return the state after two updates on this rank, and the test scores."""
 
     def gaps(batch: DepthBatch) -> None:
@@ -236,6 +236,6 @@ def shared(spec: Depth, nyu: Dataset, folder: Path) -> dict[str, Any]:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
-def test_two_ranks_make_the_same_updates_as_one(nyu: Dataset, spec: Depth, tmp_path: Path) -> None:
+def test_two_ranks_make_the_same_updates_as_one(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and test scores as one rank."""
     same_on_two_ranks(shared, tmp_path, spec, nyu)

@@ -20,15 +20,15 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.detection import LOSSES, DetectionTraining, Example, longest_edge
-from harness.evaluation.metrics.detection_ap import BoxTally
+from harness.evaluation.detection import LOSSES, DetectionExample, DetectionTraining, longest_edge
+from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
 from harness.models.faster_rcnn import Detections
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
-from harness.specs.detection import Detection
-from harness.specs.evaluation_data import SceneData
+from harness.specs.detection import DetectionSpec
+from harness.specs.evaluation_data import DenseData
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
@@ -45,10 +45,10 @@ def scenes(data: Path) -> Dataset:
 
 
 @pytest.fixture
-def spec() -> Detection:
+def spec() -> DetectionSpec:
     """Return a training with four updates on two small images each, the last at a tenth of the learning rate."""
-    facts = SceneData(dataset=NAME, train="train+valid", select="valid", test="test", **DATASETS[NAME].identity())
-    return Detection(
+    facts = DenseData(dataset=NAME, train="train+valid", select="valid", test="test", **DATASETS[NAME].identity())
+    return DetectionSpec(
         kind="detection",
         evaluation="detection",
         evaluation_version=1,
@@ -70,14 +70,14 @@ def spec() -> Detection:
     )
 
 
-def begun(spec: Detection, scenes: Dataset) -> DetectionTraining:
+def begun(spec: DetectionSpec, scenes: Dataset) -> DetectionTraining:
     """Return a new training that starts from a fixed random encoder."""
     torch.manual_seed(5)
     return DetectionTraining(spec, ResNet("resnet_tiny"), scenes, Ranks.join(spec.batch, 1))
 
 
 @pytest.fixture
-def task(spec: Detection, scenes: Dataset) -> Iterator[DetectionTraining]:
+def task(spec: DetectionSpec, scenes: Dataset) -> Iterator[DetectionTraining]:
     made = begun(spec, scenes)
     yield made
     made.close()
@@ -90,7 +90,7 @@ def normalised(pixels: Tensor, scenes: Dataset) -> Tensor:
 
 
 @pytest.mark.usefixtures("float64")
-def test_updates_equal_plain_torch(spec: Detection, scenes: Dataset) -> None:
+def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset) -> None:
     """Check updates against plain torch: mean loss over images, Nesterov momentum, and weight decay on weights only.
 
     The learning rate is warmed up and dropped, but not scaled with the batch size.
@@ -136,7 +136,7 @@ def test_all_sizes_are_equally_likely() -> None:
     assert np.bincount(drawn)[480:].tolist() == [10] * 545
 
 
-def seen(spec: Detection, scenes: Dataset) -> list[Example]:
+def seen(spec: DetectionSpec, scenes: Dataset) -> list[DetectionExample]:
     """Return every image with its objects, as a training gets them."""
     task = begun(spec, scenes)
     examples = [example for batch in task.feed(0) for example in batch]
@@ -144,7 +144,7 @@ def seen(spec: Detection, scenes: Dataset) -> list[Example]:
     return examples
 
 
-def test_images_are_only_resized(spec: Detection, scenes: Dataset) -> None:
+def test_images_are_only_resized(spec: DetectionSpec, scenes: Dataset) -> None:
     """Check that resizing is the only augmentation: each image appears once an epoch, with all its pixels and objects.
 
     The size to which an image is scaled changes from epoch to epoch.
@@ -168,7 +168,7 @@ def test_images_are_only_resized(spec: Detection, scenes: Dataset) -> None:
     assert len({*first.values(), *second.values()}) == 300, "two examples have the same random draws"
 
 
-def test_the_draws_do_not_depend_on_the_batch_size(spec: Detection, scenes: Dataset) -> None:
+def test_the_draws_do_not_depend_on_the_batch_size(spec: DetectionSpec, scenes: Dataset) -> None:
     """Check that the random choices for an image depend on the seed, but not on the batch size."""
     drawn, other, reseeded = (
         {e.number: (e.edge, e.seed) for e in seen(one, scenes)}
@@ -178,12 +178,12 @@ def test_the_draws_do_not_depend_on_the_batch_size(spec: Detection, scenes: Data
     assert all(reseeded[number][1] != pair[1] for number, pair in drawn.items())
 
 
-def test_a_resumed_training_gives_the_same_results(spec: Detection, scenes: Dataset, tmp_path: Path) -> None:
+def test_a_resumed_training_gives_the_same_results(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     resumes(lambda: begun(spec, scenes), lambda *_: None, tmp_path, (1, 3))
 
 
-def test_a_frozen_representation(spec: Detection, scenes: Dataset) -> None:
+def test_a_frozen_representation(spec: DetectionSpec, scenes: Dataset) -> None:
     """Check that a frozen encoder does not change, except for its last stage, which serves as the detection head."""
     task = begun(replace(spec, frozen=True), scenes)
     before = copy.deepcopy(task.network.state_dict())
@@ -235,7 +235,7 @@ def test_perfect_predictions_score_100(
     assert next(left, None) is None
 
 
-def constant(scenes: Dataset, tally: BoxTally) -> float:
+def constant(scenes: Dataset, tally: DetectionTally) -> float:
     """Return the AP50 if the same box is predicted for every class in every test image.
 
     This box is the mean of all training boxes, relative to the size of the image.
@@ -264,7 +264,7 @@ def calibrated(scenes: Dataset) -> ResNet:
 
 
 @pytest.mark.soak
-def test_it_learns(spec: Detection, scenes: Dataset, tmp_path: Path) -> None:
+def test_it_learns(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a short training finds many more objects than predicting the mean box everywhere."""
     more = replace(spec, edges=(32, 48), test_edge=40, anchors=(12, 24), learning_rate=0.02, drops=(0.9,))
     # with three seeds, AP50 was 15 to 20 after 300 updates, but only 4 to 9 after 150
@@ -274,12 +274,12 @@ def test_it_learns(spec: Detection, scenes: Dataset, tmp_path: Path) -> None:
         task.update(step, batch)
     found = task.score(Seal(tmp_path)).results["detection.ap50"]
     task.close()
-    mean_box = constant(scenes, BoxTally(50, 5, scenes.classes, CPU))
+    mean_box = constant(scenes, DetectionTally(50, 5, scenes.classes, CPU))
     assert mean_box < 3
     assert found > mean_box + 5
 
 
-def shared(spec: Detection, scenes: Dataset, _folder: Path) -> dict[str, Any]:
+def shared(spec: DetectionSpec, scenes: Dataset, _folder: Path) -> dict[str, Any]:
     """Return the state after two updates on this rank, and the test scores."""
     task = begun(spec, scenes)
     task.network.regions.score_thresh = 0.0  # keep all detections, because an untrained network gives low scores
@@ -291,6 +291,6 @@ def shared(spec: Detection, scenes: Dataset, _folder: Path) -> dict[str, Any]:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
-def test_two_ranks_make_the_same_updates_as_one(spec: Detection, scenes: Dataset, tmp_path: Path) -> None:
+def test_two_ranks_make_the_same_updates_as_one(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and test scores as one rank."""
     same_on_two_ranks(shared, tmp_path, replace(spec, batch=4, warmup_steps=0), scenes, exact=1e-6)

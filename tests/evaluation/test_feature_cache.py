@@ -22,7 +22,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_labels
 from harness.evaluation import feature_cache as room
-from harness.evaluation.feature_cache import FeatureStore, NotFiniteError
+from harness.evaluation.feature_cache import FeatureCache, NonFiniteFeaturesError
 from harness.models.resnet import ResNet
 from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks
@@ -55,13 +55,13 @@ class Counted:
         self.modes.update(each.training for each in module.modules())
 
 
-def store(folder: Path, counted: Counted, dataset: Dataset, size: int = 16, **changes: Any) -> FeatureStore:
+def store(folder: Path, counted: Counted, dataset: Dataset, size: int = 16, **changes: Any) -> FeatureCache:
     """Return the feature store of an evaluation that runs in a single process."""
     options = {"ranks": Ranks.split(1), "note": pytest.fail, **changes}
-    return FeatureStore(folder, counted.net, dataset, size, **options)
+    return FeatureCache(folder, counted.net, dataset, size, **options)
 
 
-def kept(made: FeatureStore, split: str) -> room.Features:
+def kept(made: FeatureCache, split: str) -> room.LabelledFeatures:
     """Return the features of a split, and compute them first if they are not stored yet."""
     made.keep(split)
     return made.read(split)
@@ -146,7 +146,7 @@ def test_changed_input_gives_new_features(
     elif what == "split":
         split = "balanced-1"
     elif what == "preprocessing":
-        monkeypatch.setattr(room, "PREPROCESSING", room.PREPROCESSING + 1)
+        monkeypatch.setattr(room, "PREPROCESSING_VERSION", room.PREPROCESSING_VERSION + 1)
     store(tmp_path, counted, dataset, size).keep(split)
     assert counted.images == len(digits.positions(split))
     assert len(list(tmp_path.iterdir())) == 2
@@ -219,7 +219,7 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
     counted = Counted()
     counted.net.conv1.weight.data.fill_(torch.nan)
     for _ in range(2):
-        with pytest.raises(NotFiniteError, match="the encoder gives 200 images features that are not finite"):
+        with pytest.raises(NonFiniteFeaturesError, match="the encoder gives 200 images features that are not finite"):
             store(tmp_path, counted, digits).keep("valid")
 
 
@@ -230,7 +230,7 @@ def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
     beton, indices = Beton(flowers.beton_path("valid")), flowers.positions("valid")
     heights, widths = beton.heights[indices], beton.widths[indices]
     assert (heights != widths).any()
-    drawn = room._centre(range(0), indices, heights, widths)[0]
+    drawn = room._centre_crop(range(0), indices, heights, widths)[0]
     side = np.minimum(heights, widths)
     np.testing.assert_array_equal(drawn.height, side)
     np.testing.assert_array_equal(drawn.width, side)

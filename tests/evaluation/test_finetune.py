@@ -26,13 +26,13 @@ from harness.data.preparation.prepare import add_image_list
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
-from harness.evaluation.finetune import Finetuning, HopelessError, chance, check_classes, statistics_share
+from harness.evaluation.finetune import Finetuning, NearChanceError, batch_norm_momentum, chance_score, check_classes
 from harness.evaluation.scorer import Scorer
-from harness.evaluation.selection import held_out
+from harness.evaluation.selection import selection_metric
 from harness.models.norm import BatchNorm, update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
-from harness.specs.finetune import Finetune
+from harness.specs.finetune import FinetuneSpec
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run
@@ -42,27 +42,27 @@ CPU = torch.device("cpu")
 
 
 @pytest.fixture
-def spec() -> Finetune:
+def spec() -> FinetuneSpec:
     """Return a fine-tuning of Table 2a with 10 % of the labels, at the small scale `laptop`: 110 images, 6 updates."""
     candidate = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").members[0].candidates[0]
     return replace(candidate, epochs=2, precision=str(torch.get_default_dtype()).removeprefix("torch."))
 
 
-def begun(spec: Finetune, digits: Dataset) -> Finetuning:
+def begun(spec: FinetuneSpec, digits: Dataset) -> Finetuning:
     """Return a fine-tuning that starts from a fixed random encoder."""
     torch.manual_seed(5)
     return Finetuning(spec, ResNet("resnet_tiny", 1, "batch"), digits, Ranks.join(spec.batch, spec.batch))
 
 
 @pytest.fixture
-def task(spec: Finetune, digits: Dataset) -> Iterator[Finetuning]:
+def task(spec: FinetuneSpec, digits: Dataset) -> Iterator[Finetuning]:
     made = begun(spec, digits)
     yield made
     made.close()
 
 
 @pytest.mark.usefixtures("float64")
-def test_first_updates_equal_plain_torch(digits: Dataset, spec: Finetune) -> None:
+def test_first_updates_equal_plain_torch(digits: Dataset, spec: FinetuneSpec) -> None:
     """Check the first updates against plain torch: cosine schedule, Nesterov momentum, weight decay on weights only."""
     spec = replace(spec, weight_decay=1e-2, precision="float64")
     task = begun(spec, digits)
@@ -93,7 +93,7 @@ def test_first_updates_equal_plain_torch(digits: Dataset, spec: Finetune) -> Non
         torch.testing.assert_close(ours[name], value, rtol=1e-10, atol=1e-12, msg=lambda text, name=name: name + text)
 
 
-def transfer(spec: Finetune, dataset: str, **changes: Any) -> Finetune:
+def transfer(spec: FinetuneSpec, dataset: str, **changes: Any) -> FinetuneSpec:
     """Return the fine-tuning for transfer to another dataset, with a fixed number of updates."""
     data = replace(spec.data, dataset=dataset, train="train", **DATASETS[dataset].identity())
     return replace(spec, data=data, epochs=None, **{"steps": 5, "statistics_steps": 10.0, **changes})
@@ -102,12 +102,12 @@ def transfer(spec: Finetune, dataset: str, **changes: Any) -> Finetune:
 def test_the_momentum_of_the_running_statistics() -> None:
     """Check which share of the running statistics an update keeps: 1 - 10 / (updates per epoch), but at least 0.9."""
     for updates, kept in ((4, 0.9), (100, 0.9), (125, 0.92), (1000, 0.99)):  # updates per epoch, each with 256 images
-        assert 1 - statistics_share(10.0, 256 * updates, 256) == pytest.approx(kept, rel=1e-12)
+        assert 1 - batch_norm_momentum(10.0, 256 * updates, 256) == pytest.approx(kept, rel=1e-12)
     food101 = 1 - 10 / 266.3086  # updates per epoch, for Food-101's 68,175 training images
-    assert 1 - statistics_share(10.0, 68_175, 256) == pytest.approx(food101, abs=1e-7)
+    assert 1 - batch_norm_momentum(10.0, 68_175, 256) == pytest.approx(food101, abs=1e-7)
 
 
-def test_the_momentum_follows_from_the_size_of_the_dataset(spec: Finetune, digits: Dataset) -> None:
+def test_the_momentum_follows_from_the_size_of_the_dataset(spec: FinetuneSpec, digits: Dataset) -> None:
     """Check that the momentum of all batch norms follows from the number of images in the training split."""
     for split, images in (("train", 1097), ("train+valid", 1297)):
         cell = transfer(spec, "digits", statistics_steps=1.0, batch=32)
@@ -125,7 +125,7 @@ def test_the_momentum_follows_from_the_size_of_the_dataset(spec: Finetune, digit
         task.close()
 
 
-def test_a_fixed_number_of_updates(spec: Finetune, digits: Dataset) -> None:
+def test_a_fixed_number_of_updates(spec: FinetuneSpec, digits: Dataset) -> None:
     """Check that the number of updates does not depend on the dataset, and that the learning rate ends at 0."""
     task = begun(transfer(spec, "digits", steps=5, batch=64), digits)
     assert task.total == sum(1 for _ in task.feed(0)) == 5
@@ -136,7 +136,7 @@ def test_a_fixed_number_of_updates(spec: Finetune, digits: Dataset) -> None:
 
 
 @pytest.mark.usefixtures("float64")
-def test_each_class_of_voc_2007_is_a_binary_problem(spec: Finetune, voc: Dataset) -> None:
+def test_each_class_of_voc_2007_is_a_binary_problem(spec: FinetuneSpec, voc: Dataset) -> None:
     """Check the loss for VOC 2007, where each class is a binary problem, and that images are read with their labels."""
     task = begun(transfer(spec, "voc2007-stand-in", precision="float64"), voc)
     batch = next(task.feed(0))
@@ -171,7 +171,7 @@ def held_out_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
         )
 
 
-def test_held_out_mean_accuracy_per_class(spec: Finetune, pets: Dataset, tmp_path: Path) -> None:
+def test_held_out_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, tmp_path: Path) -> None:
     """Check the mean per-class accuracy on held-out images, which selects the best network for some datasets."""
     task = begun(transfer(spec, "pets-stand-in"), pets)
     run(task, tmp_path)
@@ -181,7 +181,7 @@ def test_held_out_mean_accuracy_per_class(spec: Finetune, pets: Dataset, tmp_pat
     task.close()
 
 
-def test_held_out_average_precision(spec: Finetune, voc: Dataset, tmp_path: Path) -> None:
+def test_held_out_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
     """Check the held-out 11-point average precision of VOC 2007 against scikit-learn's precisions."""
     task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
     told = run(task, tmp_path)
@@ -208,7 +208,7 @@ def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dat
     assert len(seen) > 0.8 * len(listed)
 
 
-def test_a_resumed_fine_tuning_gives_the_same_results(spec: Finetune, digits: Dataset, tmp_path: Path) -> None:
+def test_a_resumed_fine_tuning_gives_the_same_results(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that a fine-tuning resumed after any update ends bitwise equal to an undisturbed training."""
     resumes(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))
 
@@ -222,7 +222,7 @@ def test_the_held_out_accuracy(task: Finetuning, digits: Dataset, tmp_path: Path
     again.network.load_state_dict(load_file(tmp_path / "network.safetensors"))
     labels = Beton(digits.beton_path("valid")).labels[digits.positions("valid")]
     named = held_out_logits(again, digits).argmax(1)
-    assert results == {held_out(task.spec): pytest.approx(100 * accuracy_score(labels, named))}
+    assert results == {selection_metric(task.spec): pytest.approx(100 * accuracy_score(labels, named))}
 
 
 def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
@@ -236,14 +236,14 @@ def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
         task.last_metrics()
 
 
-def test_a_candidate_near_chance_level_ends_early(spec: Finetune, digits: Dataset, tmp_path: Path) -> None:
+def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that a training near chance level is ended after half of its updates, but only if its spec says so."""
     useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
-    with pytest.raises(HopelessError, match=r"ended at update 3: \d+\.\d on held-out images, where chance is 10.0"):
+    with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on held-out images, where chance is 10.0"):
         run(begun(useless, digits), tmp_path / "useless")
     never_requested = begun(replace(useless, hopeless_points=None), digits)
     run(never_requested, tmp_path / "unasked")
-    assert never_requested.results()[held_out(spec)] < 40
+    assert never_requested.results()[selection_metric(spec)] < 40
     plain, watched = begun(spec, digits), begun(replace(spec, hopeless_points=0.0), digits)
     assert run(plain, tmp_path / "plain").reports == run(watched, tmp_path / "watched").reports
 
@@ -253,11 +253,11 @@ def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
     file, counted = Beton(voc.beton_path("valid")), []
     for position in voc.positions("valid").tolist():
         counted += [flag for flag in decode_labels(file.target(position)).tolist() if flag != 0]
-    assert chance(voc, "valid") == pytest.approx(100 * counted.count(1) / len(counted))
-    assert 0 < chance(voc, "valid") < 60
+    assert chance_score(voc, "valid") == pytest.approx(100 * counted.count(1) / len(counted))
+    assert 0 < chance_score(voc, "valid") < 60
 
 
-def test_a_dataset_too_small_for_an_update_is_refused(spec: Finetune, digits: Dataset) -> None:
+def test_a_dataset_too_small_for_an_update_is_refused(spec: FinetuneSpec, digits: Dataset) -> None:
     """Check that a dataset too small for a single update is refused."""
     with pytest.raises(ValueError, match="1 epochs of 110 images with a batch of 256 are less than one update"):
         begun(replace(spec, epochs=1, batch=256), digits)
@@ -333,14 +333,14 @@ def test_a_list_with_all_held_out_images_is_refused(
         scored(listed(digits.image_numbers("valid")))
 
 
-def shared(spec: Finetune, digits: Dataset, _folder: Path) -> dict[str, Any]:
+def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]:
     """Return the state after two updates on this rank."""
     return updated(begun(spec, digits), Finetuning.results)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
-def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: Finetune, tmp_path: Path) -> None:
+def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneSpec, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and held-out scores as one rank."""
     same_on_two_ranks(shared, tmp_path, spec, digits)
 
@@ -351,4 +351,4 @@ def test_changed_labels_are_noticed(voc: Dataset, tmp_path: Path) -> None:
     content[Beton(voc.beton_path("valid"))._target_starts[voc.positions("valid")[0]]] ^= 1
     (tmp_path / "train.beton").write_bytes(content)
     with pytest.raises(DataError, match="have changed since they were written"):
-        chance(replace(voc, local_copy=lambda _: tmp_path / "train.beton"), "valid")
+        chance_score(replace(voc, local_copy=lambda _: tmp_path / "train.beton"), "valid")

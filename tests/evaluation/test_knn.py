@@ -12,13 +12,13 @@ from sklearn.neighbors import KNeighborsClassifier
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
-from harness.evaluation.knn import Bank
+from harness.evaluation.knn import FeatureBank
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores
+from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FrozenData
-from harness.specs.knn import Knn
+from harness.specs.evaluation_data import CentreCropData
+from harness.specs.knn import KnnSpec
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
 from tests.support.centre_features import reference_features
@@ -42,11 +42,11 @@ def encoder() -> ResNet:
     return ResNet("resnet_tiny")
 
 
-def scored(digits: Dataset, folder: Path, network: ResNet | None = None) -> Scores:
+def scored(digits: Dataset, folder: Path, network: ResNet | None = None) -> EvaluationResult:
     """Evaluate an encoder on the digits dataset; the default is an untrained one."""
     identity = DATASETS["digits"].identity()
-    data = FrozenData(dataset="digits", train="train", select="valid", test="test", image_size=16, **identity)
-    spec = Knn(
+    data = CentreCropData(dataset="digits", train="train", select="valid", test="test", image_size=16, **identity)
+    spec = KnnSpec(
         kind="knn",
         evaluation="knn_imagenet",
         evaluation_version=1,
@@ -57,17 +57,17 @@ def scored(digits: Dataset, folder: Path, network: ResNet | None = None) -> Scor
         precision="float32",
     )
     world = torch.distributed.get_world_size() if torch.distributed.is_initialized() else 1
-    return knn.evaluate(spec, network or encoder(), digits, Ranks.split(world), Seal(folder))
+    return knn.evaluate_knn(spec, network or encoder(), digits, Ranks.split(world), Seal(folder))
 
 
 @pytest.mark.parametrize("chunk", [7, 100, 1 << 14])
 def test_votes_equal_scikit_learns(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the share of the votes that each class gets, however many training images are compared at a time."""
-    monkeypatch.setattr(knn, "CHUNK", chunk)
+    monkeypatch.setattr(knn, "CHUNK_IMAGES", chunk)
     generator = torch.Generator().manual_seed(0)
     features, others = torch.randn(350, 8, generator=generator, dtype=torch.float64).split((300, 50))
     labels = torch.arange(300) % 6
-    bank = Bank(torch.nn.functional.normalize(features), labels, 6)
+    bank = FeatureBank(torch.nn.functional.normalize(features), labels, 6)
     for k, votes in zip((1, 20, 999), bank.votes(others, (1, 20, 999), TEMPERATURE), strict=True):
         expected = reference(min(k, 300)).fit(features, labels).predict_proba(others)
         np.testing.assert_allclose(votes / votes.sum(1, keepdim=True), expected, rtol=1e-9, atol=1e-12)
@@ -96,7 +96,7 @@ def test_features_that_are_not_finite(digits: Dataset, tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def rank_main(_rank: int, digits: Dataset, folder: Path) -> Scores:
+def rank_main(_rank: int, digits: Dataset, folder: Path) -> EvaluationResult:
     """Return what one of two ranks finds."""
     return scored(digits, folder)
 

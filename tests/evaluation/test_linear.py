@@ -26,12 +26,12 @@ from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import scorer
-from harness.evaluation.linear import LinearEvaluation, classification_losses, frozen
+from harness.evaluation.linear import LinearEvaluation, classification_losses, frozen_features
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.models.resnet import ResNet
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
@@ -74,13 +74,13 @@ def encoder() -> ResNet:
     return made
 
 
-def begun(spec: Linear, digits: Dataset) -> LinearEvaluation:
+def begun(spec: LinearSpec, digits: Dataset) -> LinearEvaluation:
     """Return an evaluation before its first update."""
     return LinearEvaluation(spec, encoder(), digits, Ranks.split(spec.batch))
 
 
 @pytest.fixture
-def trained(spec: Linear, digits: Dataset, tmp_path: Path) -> Iterator[LinearEvaluation]:
+def trained(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> Iterator[LinearEvaluation]:
     """Return an evaluation after all of its updates."""
     task = begun(spec, digits)
     run(task, tmp_path / "checkpoints")
@@ -115,7 +115,7 @@ def written_out(logits: Tensor, labels: Tensor, logit_clip: float = math.inf, lo
 
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_heads_trained_together_equal_separate_trainings(spec: Linear, digits: Dataset, protocol: str) -> None:
+def test_heads_trained_together_equal_separate_trainings(spec: LinearSpec, digits: Dataset, protocol: str) -> None:
     """Check that five classifiers trained together equal five that are trained separately in plain torch.
 
     Each classifier has its own learning rate lr, and is trained with Nesterov momentum and a cosine schedule that
@@ -147,7 +147,7 @@ def test_heads_trained_together_equal_separate_trainings(spec: Linear, digits: D
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_the_loss_of_table_7(spec: Linear, protocol: str) -> None:
+def test_the_loss_of_table_7(spec: LinearSpec, protocol: str) -> None:
     """Check the loss and the gradient of each classifier, also for large logits, which are clipped."""
     spec = replace(spec, **PROTOCOLS[protocol])
     generator = torch.Generator().manual_seed(3)
@@ -159,7 +159,7 @@ def test_the_loss_of_table_7(spec: Linear, protocol: str) -> None:
     assert torch.autograd.gradcheck(lambda given: classification_losses(given, labels, spec), logits)
 
 
-def test_heads_reach_the_accuracy_of_logistic_regression(spec: Linear, digits: Dataset) -> None:
+def test_heads_reach_the_accuracy_of_logistic_regression(spec: LinearSpec, digits: Dataset) -> None:
     """Check that classifiers trained on pixels are at most 0.5 percentage points less accurate than scikit-learn's."""
     task = begun(replace(spec, epochs=80), digits)
     task.close()
@@ -174,7 +174,9 @@ def test_heads_reach_the_accuracy_of_logistic_regression(spec: Linear, digits: D
     def top1(split: str) -> list[float]:
         with torch.no_grad():
             logits = torch.stack([head(features[parts[split]]) for head in task.heads])
-        return [100 * float(each.double().mean()) for each in classification.hits(logits, truth[parts[split]])[..., 0]]
+        return [
+            100 * float(each.double().mean()) for each in classification.top_k_hits(logits, truth[parts[split]])[..., 0]
+        ]
 
     theirs = [
         LogisticRegression(C=strength, max_iter=2000).fit(pixels[parts["train"]] / 16, labels[parts["train"]])
@@ -185,7 +187,7 @@ def test_heads_reach_the_accuracy_of_logistic_regression(spec: Linear, digits: D
     assert ours >= 100 * best.score(pixels[parts["test"]] / 16, labels[parts["test"]]) - 0.5
 
 
-def test_heads_start_with_equal_weights(spec: Linear, digits: Dataset) -> None:
+def test_heads_start_with_equal_weights(spec: LinearSpec, digits: Dataset) -> None:
     """Check that all classifiers start with the same weights, which depend on the seed."""
     one, again = begun(spec, digits), begun(replace(spec, seed=spec.seed + 1), digits)
     for task in (one, again):
@@ -199,8 +201,8 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     """Check the training views, both with crops and flips only and with all augmentations of pretraining."""
     table, cell = ("7", "r50x1_aug") if changed else ("5b", "byol")
     member = expand_table(table, "laptop", 1, cell).members[0]
-    assert isinstance(member.evaluation, Linear)
-    assert isinstance(member.subject, Pretrain)
+    assert isinstance(member.evaluation, LinearSpec)
+    assert isinstance(member.subject, PretrainSpec)
     task = begun(member.evaluation, digits)
     features, labels = next(task.feed(0))
     task.close()
@@ -218,16 +220,16 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     crops = crop_and_resize(pixels, draws, spec.data.image_size)
     views = augment.make_views(crops, draws, digits.mean, digits.std)
     assert torch.equal(labels, torch.from_numpy(beton.labels[chosen]))
-    torch.testing.assert_close(features, frozen(encoder().eval(), views, "float32"), rtol=1e-5, atol=1e-5)
+    torch.testing.assert_close(features, frozen_features(encoder().eval(), views, "float32"), rtol=1e-5, atol=1e-5)
 
 
 def test_the_precision_of_features() -> None:
     """Check that features are computed in the requested precision, and returned in float32."""
     net, view = encoder().eval(), torch.randn(8, 3, 16, 16, generator=torch.Generator().manual_seed(0))
-    exact = frozen(net, view, "float32")
+    exact = frozen_features(net, view, "float32")
     seen: set[torch.dtype] = set()
     net.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
-    features = frozen(net, view, "bfloat16")
+    features = frozen_features(net, view, "bfloat16")
     assert seen == {torch.bfloat16}
     assert features.dtype == torch.float32
     assert not torch.equal(features, exact)
@@ -290,7 +292,7 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
     assert opened == ["train.beton"]
 
 
-def test_a_resumed_evaluation_gives_the_same_results(spec: Linear, digits: Dataset, tmp_path: Path) -> None:
+def test_a_resumed_evaluation_gives_the_same_results(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation resumed after a crash makes the same choice and gives the same results."""
     first, again = begun(spec, digits), begun(spec, digits)
     run(first, tmp_path / "checkpoints")
@@ -301,7 +303,7 @@ def test_a_resumed_evaluation_gives_the_same_results(spec: Linear, digits: Datas
     again.close()
 
 
-def test_the_encoder_is_frozen(spec: Linear, digits: Dataset, tmp_path: Path) -> None:
+def test_the_encoder_is_frozen(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that the encoder is always in eval mode, and that its weights and running statistics never change."""
     before = encoder().state_dict()
     task = begun(spec, digits)
@@ -317,7 +319,7 @@ def test_the_encoder_is_frozen(spec: Linear, digits: Dataset, tmp_path: Path) ->
     assert not any(parameter.requires_grad for parameter in task.encoder.parameters())
 
 
-def test_a_diverged_head_does_not_affect_the_others(spec: Linear, digits: Dataset, tmp_path: Path) -> None:
+def test_a_diverged_head_does_not_affect_the_others(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that a diverged classifier is left out of reports, scores 0 and is not chosen."""
     task = begun(replace(spec, learning_rates=(1e38, 0.1)), digits)
     observer = run(task, tmp_path / "checkpoints")
@@ -330,7 +332,7 @@ def test_a_diverged_head_does_not_affect_the_others(spec: Linear, digits: Datase
     task.close()
 
 
-def test_the_evaluation_diverges_if_all_heads_do(spec: Linear, digits: Dataset, tmp_path: Path) -> None:
+def test_the_evaluation_diverges_if_all_heads_do(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that the evaluation ends with an error that names the update if all classifiers have diverged."""
     task = begun(replace(spec, learning_rates=(1e38, 2e38)), digits)
     with pytest.raises(loop.Diverged) as end:

@@ -20,14 +20,14 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
 from harness.evaluation import feature_cache as features_room
-from harness.evaluation.feature_cache import Features, FeatureStore, NotFiniteError
-from harness.evaluation.logistic import Solver, strengths_of
-from harness.evaluation.logistic_regression.solver import Fit, fit_path
+from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures, NonFiniteFeaturesError
+from harness.evaluation.logistic import Solver, log_spaced_strengths
+from harness.evaluation.logistic_regression.solver import LogisticFit, fit_regularisation_path
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import Scores
+from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
-from harness.specs.logistic import Strengths
+from harness.specs.logistic import RegularisationRange
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.ranks import on_two_ranks
@@ -37,15 +37,15 @@ from tests.support.sklearn_solver import fit_path_sklearn
 pytestmark = pytest.mark.timeout(120)
 
 
-def features_of(dataset: Dataset, folder: Path) -> dict[str, Features]:
+def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
     """Return the features of all three splits."""
-    store = FeatureStore(folder, encoder(), dataset, 16, Ranks.split(1), pytest.fail)
+    store = FeatureCache(folder, encoder(), dataset, 16, Ranks.split(1), pytest.fail)
     for split in ("train", "valid", "test"):
         store.keep(split)
     return {split: store.read(split) for split in ("train", "valid", "test")}
 
 
-@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
+@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
 def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path) -> None:
     """Check Table 3's protocol: choose the regularisation on held-out images, fit again on train+valid, and test once.
 
@@ -111,7 +111,7 @@ def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -
 
 def test_the_strengths_of_the_paper() -> None:
     """Check the 45 regularisation strengths from 1e-6 to 1e5, four in each decade, and their distinct names."""
-    strengths = strengths_of(Strengths(count=45, low=1e-6, high=1e5))
+    strengths = log_spaced_strengths(RegularisationRange(count=45, low=1e-6, high=1e5))
     np.testing.assert_allclose(strengths, 10.0 ** (np.arange(45) / 4 - 6), rtol=1e-12)
     assert (strengths[0], strengths[-1]) == (1e-6, 1e5)
     assert len({f"{strength:.6g}" for strength in strengths}) == 45
@@ -136,11 +136,11 @@ def test_the_test_split_is_opened_only_after_the_choice(
 def with_weights(*weights: float) -> Solver:
     """Return a fake solver that sets all weights to a given value for each of the strengths 0.01, 1, 100 and 10000."""
 
-    def solver(values: Tensor, _labels: Tensor, classes: int, strengths: Sequence[float]) -> Iterator[Fit]:
+    def solver(values: Tensor, _labels: Tensor, classes: int, strengths: Sequence[float]) -> Iterator[LogisticFit]:
         for strength in strengths:
             each = weights[round(np.log10(strength) / 2 + 1)]
             weight = torch.full((classes, values.shape[1]), each, dtype=torch.float64)
-            yield Fit(strength, weight, torch.zeros(classes).double(), 1.0, 7, each != 2.0)
+            yield LogisticFit(strength, weight, torch.zeros(classes).double(), 1.0, 7, each != 2.0)
 
     return solver
 
@@ -166,12 +166,12 @@ def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: P
     assert Seal(tmp_path / "all").recorded() is None
 
 
-def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> Scores:
+def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> EvaluationResult:
     """Return the scores of an evaluation with the given encoder."""
     return evaluation(dataset, folder, solver, net=net).score(Seal(folder))
 
 
-@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
+@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
 def test_constant_features_give_the_accuracy_of_the_most_frequent_class(
     solver: Solver, digits: Dataset, tmp_path: Path
 ) -> None:
@@ -191,8 +191,8 @@ def test_features_that_are_not_finite_end_the_evaluation(digits: Dataset, tmp_pa
     """Check that an evaluation fails if features are NaN, before it selects a classifier or reads the test split."""
     broken = encoder()
     broken.conv1.weight.data.fill_(torch.nan)
-    with pytest.raises(NotFiniteError, match="features that are not finite"):
-        scored(broken, digits, tmp_path, fit_path)
+    with pytest.raises(NonFiniteFeaturesError, match="features that are not finite"):
+        scored(broken, digits, tmp_path, fit_regularisation_path)
     assert not (tmp_path / "selection.json").exists()
     assert not list((tmp_path / "features").glob("digits-test-*"))
 
@@ -247,7 +247,7 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
         net.register_forward_hook(lambda _module, _given, out, passed=passed: passed.append(len(out)))
         told, here = Told(), folder / name
         try:
-            seen[name] = evaluation(digits, here, fit_path, told, net=net).score(Seal(here)).results
+            seen[name] = evaluation(digits, here, fit_regularisation_path, told, net=net).score(Seal(here)).results
         except loop.Diverged as end:
             seen[name] = str(end)
         seen[f"{name} images"] = sum(passed)
@@ -259,7 +259,7 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
 def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
     """Check that two ranks share the images and find the same result as one rank."""
     first, second = on_two_ranks(rank_main, tmp_path, digits)
-    alone = evaluation(digits, tmp_path / "alone", fit_path).score(Seal(tmp_path / "alone"))
+    alone = evaluation(digits, tmp_path / "alone", fit_regularisation_path).score(Seal(tmp_path / "alone"))
     assert first["whole"] == second["whole"]
     assert first["whole"] == pytest.approx(alone.results, abs=0.21)  # rounding may change 1 of 500 predictions
     assert first["broken"] == second["broken"]

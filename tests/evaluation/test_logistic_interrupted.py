@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.feature_cache import FeatureStore
-from harness.evaluation.logistic import TransferEvaluation
+from harness.evaluation.feature_cache import FeatureCache
+from harness.evaluation.logistic import LogisticEvaluation
 from harness.evaluation.seal import Seal, SealError
-from harness.evaluation.selection import Scores
-from harness.specs.logistic import Strengths
+from harness.evaluation.selection import EvaluationResult
+from harness.specs.logistic import RegularisationRange
 from harness.training import loop
 from tests.support.runs.logistic_evaluations import Counted, Told, evaluation
 
@@ -26,12 +26,12 @@ class Killed(BaseException):
 def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the evaluation fail the first time that it reaches the given step."""
     owner, name = {
-        "features": (FeatureStore, "_write"),
-        "third fit": (TransferEvaluation, "_report_fit"),
+        "features": (FeatureCache, "_write"),
+        "third fit": (LogisticEvaluation, "_report_fit"),
         "record": (Seal, "record"),
-        "recorded": (TransferEvaluation, "_fits"),
-        "test features": (TransferEvaluation, "_tested"),
-        "test": (TransferEvaluation, "_found"),
+        "recorded": (LogisticEvaluation, "_fits"),
+        "test features": (LogisticEvaluation, "_tested"),
+        "test": (LogisticEvaluation, "_found"),
     }[place]
     made, calls = getattr(owner, name), 0
     deadly = {"third fit": 3, "recorded": 2, "test": 5}.get(place, 1)
@@ -47,7 +47,7 @@ def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="module")
-def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Scores:
+def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> EvaluationResult:
     """Return the scores of an undisturbed evaluation."""
     folder = tmp_path_factory.mktemp("whole")
     return evaluation(digits, folder).score(Seal(folder))
@@ -63,7 +63,7 @@ def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Scores:
     ],
 )
 def test_a_killed_evaluation_gives_the_same_results(
-    place: str, whole: Scores, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    place: str, whole: EvaluationResult, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a killed and resumed evaluation has the same results, and keeps a regularisation once recorded."""
     seal, told, solver = Seal(tmp_path / "cut"), Told(), Counted()
@@ -81,7 +81,7 @@ def test_a_killed_evaluation_gives_the_same_results(
     assert sorted(told.reports) == [1, 2, 3, 4, 5]
 
 
-def test_a_stopped_evaluation_repeats_no_fit(whole: Scores, digits: Dataset, tmp_path: Path) -> None:
+def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation can stop between its phases, and repeats no fit when it is resumed."""
     seal, told, solver, folder = Seal(tmp_path / "cut"), Told(stop_at=1), Counted(), tmp_path / "cut"
     with pytest.raises(loop.Stopped, match="update 0"):
@@ -99,6 +99,6 @@ def test_a_stopped_evaluation_repeats_no_fit(whole: Scores, digits: Dataset, tmp
 def test_a_recorded_choice_is_kept_if_the_strengths_change(digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation is refused if its regularisation strength was chosen among other strengths."""
     evaluation(digits, tmp_path).score(Seal(tmp_path))
-    other = evaluation(digits, tmp_path, strengths=Strengths(count=2, low=1.0, high=10.0))
+    other = evaluation(digits, tmp_path, strengths=RegularisationRange(count=2, low=1.0, high=10.0))
     with pytest.raises(SealError, match="among other strengths"):
         other.score(Seal(tmp_path))

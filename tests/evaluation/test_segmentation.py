@@ -25,8 +25,8 @@ from harness.evaluation.segmentation import SegmentationTraining
 from harness.models.norm import update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import SceneData
-from harness.specs.segmentation import Segmentation
+from harness.specs.evaluation_data import DenseData
+from harness.specs.segmentation import SegmentationSpec
 from harness.training import invariants, loop
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run
@@ -34,11 +34,11 @@ from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
 
 CPU = torch.device("cpu")
 NAME = "voc2012-stand-in"
-SPEC = Segmentation(
+SPEC = SegmentationSpec(
     kind="segmentation",
     evaluation_version=1,
     subject="random",
-    data=SceneData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity()),
+    data=DenseData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity()),
     crop=33,
     scales=(0.5, 2.0),
     flip=0.5,

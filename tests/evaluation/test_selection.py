@@ -13,18 +13,24 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
 from harness.evaluation.seal import Seal, SealError
-from harness.evaluation.selection import Candidate, choose, held_out, names, select
-from harness.specs.choice import Choice
+from harness.evaluation.selection import (
+    ScoredCandidate,
+    candidate_names,
+    choose_and_test,
+    compare_candidates,
+    selection_metric,
+)
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import SceneData
-from harness.specs.finetune import Finetune
-from harness.specs.segmentation import Segmentation
+from harness.specs.evaluation_data import DenseData
+from harness.specs.finetune import FinetuneSpec
+from harness.specs.segmentation import SegmentationSpec
 from harness.training.distributed import Ranks
 
 
-def _specs() -> tuple[Choice, Finetune]:
+def _specs() -> tuple[ChoiceSpec, FinetuneSpec]:
     member = expand_table("2a", "laptop", seeds=1, cell="byol_1pct").members[0]
-    assert isinstance(member.evaluation, Choice)
+    assert isinstance(member.evaluation, ChoiceSpec)
     return member.evaluation, member.candidates[0]
 
 
@@ -35,12 +41,12 @@ def test_the_names_of_candidates() -> None:
     """Check that candidates are named by their hyperparameters, in the format of existing selection.json files."""
     one = replace(CANDIDATE, learning_rate=0.01)
     steps = replace(one, epochs=None, steps=20000)
-    assert names([replace(one, epochs=30), replace(one, epochs=50)]) == [
+    assert candidate_names([replace(one, epochs=30), replace(one, epochs=50)]) == [
         "learning_rate=0.01, epochs=30",
         "learning_rate=0.01, epochs=50",
     ]
-    assert names([replace(steps, weight_decay=1e-6)]) == ["learning_rate=0.01, steps=20000"]
-    assert names([replace(steps, weight_decay=decay) for decay in (0.0, 1e-6)]) == [
+    assert candidate_names([replace(steps, weight_decay=1e-6)]) == ["learning_rate=0.01, steps=20000"]
+    assert candidate_names([replace(steps, weight_decay=decay) for decay in (0.0, 1e-6)]) == [
         "learning_rate=0.01, weight_decay=0.0, steps=20000",
         "learning_rate=0.01, weight_decay=1e-06, steps=20000",
     ]
@@ -52,13 +58,13 @@ def test_the_names_of_candidates() -> None:
 def test_each_dataset_has_its_own_metric_for_the_choice(dataset: str, metric: str) -> None:
     """Check that the best network for a dataset is chosen by the metric that the paper reports for that dataset."""
     spec = replace(SPEC, evaluation="transfer", data=replace(CANDIDATE.data, dataset=dataset))
-    assert select(spec, tried(1.0)).metric == f"transfer.valid.{metric}"
-    assert held_out(replace(CANDIDATE, data=spec.data)) == f"finetune.valid.{metric}"
+    assert compare_candidates(spec, tried(1.0)).metric == f"transfer.valid.{metric}"
+    assert selection_metric(replace(CANDIDATE, data=spec.data)) == f"finetune.valid.{metric}"
 
 
-def tried(*scores: float | None) -> list[Candidate]:
+def tried(*scores: float | None) -> list[ScoredCandidate]:
     """Return candidates for the choice, with the given accuracies on held-out images."""
-    return [Candidate(f"learning_rate={number}", f"key{number}", score) for number, score in enumerate(scores)]
+    return [ScoredCandidate(f"learning_rate={number}", f"key{number}", score) for number, score in enumerate(scores)]
 
 
 class Tests:
@@ -81,10 +87,10 @@ class Tests:
         return test
 
 
-def chosen(candidates: list[Candidate], folder: Path) -> tuple[dict[str, float], Tests]:
+def chosen(candidates: list[ScoredCandidate], folder: Path) -> tuple[dict[str, float], Tests]:
     """Choose a candidate; return its test results, and the `Tests` object that recorded what was tested."""
     tests = Tests(folder)
-    scores = choose(SPEC, candidates, tests, Seal(folder), Ranks.split(1))
+    scores = choose_and_test(SPEC, candidates, tests, Seal(folder), Ranks.split(1))
     return scores.results, tests
 
 
@@ -92,7 +98,7 @@ def chosen(candidates: list[Candidate], folder: Path) -> tuple[dict[str, float],
 def test_the_first_of_the_best_candidates_is_chosen(scores: list[float | None]) -> None:
     """Check that the first of the best candidates is chosen, and a diverged candidate only if all have diverged."""
     order = sorted(range(len(scores)), key=lambda i: (scores[i] is None, -(scores[i] or 0.0)))  # a stable sort
-    selection = select(SPEC, tried(*scores))
+    selection = compare_candidates(SPEC, tried(*scores))
     assert selection.chosen == order[0]
     assert selection.candidates[order[0]] == f"learning_rate={order[0]}, run key{order[0]}"
 
@@ -114,15 +120,15 @@ def test_a_recorded_choice_can_be_tested_again(tmp_path: Path) -> None:
         assert (again, tests.opened) == (first, ["key1"])
     tests = Tests(tmp_path)
     with pytest.raises(SealError, match="among other candidates"):
-        choose(SPEC, tried(50.0, 70.0, 60.0), tests, Seal(tmp_path), Ranks.split(1))
+        choose_and_test(SPEC, tried(50.0, 70.0, 60.0), tests, Seal(tmp_path), Ranks.split(1))
     assert tests.ready == tests.opened == []
 
 
-SEGMENTATION = Segmentation(
+SEGMENTATION = SegmentationSpec(
     kind="segmentation",
     evaluation_version=1,
     subject=SPEC.subject,
-    data=SceneData(dataset="voc2012", train="train", select="valid", test="test", **DATASETS["voc2012"].identity()),
+    data=DenseData(dataset="voc2012", train="train", select="valid", test="test", **DATASETS["voc2012"].identity()),
     crop=513,
     scales=(0.5, 2.0),
     flip=0.5,
@@ -139,7 +145,7 @@ SEGMENTATION = Segmentation(
 def test_segmentations_are_chosen_by_mean_iou() -> None:
     """Check that segmentation networks are named by learning rate and chosen by mean IoU, as in Table 4a."""
     others = [replace(SEGMENTATION, learning_rate=rate) for rate in (0.001, 0.1)]
-    assert names(others) == ["learning_rate=0.001, steps=30000", "learning_rate=0.1, steps=30000"]
-    assert {held_out(one) for one in others} == {"segmentation.valid.miou"}
+    assert candidate_names(others) == ["learning_rate=0.001, steps=30000", "learning_rate=0.1, steps=30000"]
+    assert {selection_metric(one) for one in others} == {"segmentation.valid.miou"}
     choice = replace(SPEC, evaluation="segmentation", data=SEGMENTATION.data, retrain="train+valid")
-    assert select(choice, tried(1.0)).metric == "segmentation.valid.miou"
+    assert compare_candidates(choice, tried(1.0)).metric == "segmentation.valid.miou"

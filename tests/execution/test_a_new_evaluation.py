@@ -11,7 +11,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.execution.context import RunContext
 from harness.execution.evaluate import RUNNERS
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.specs.kinds import EVALUATION_CONFIGS, KINDS
 from harness.specs.metrics import METRICS, Metric
 from harness.tracking.runs_folder import RunsFolder
@@ -80,7 +80,7 @@ def test_a_toy_evaluation_from_its_cell_to_its_number(
     runs = RunsFolder(home / "runs")
     write_spec(runs, member.subject)
     key = write_spec(runs, member.evaluation)
-    record = execute(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
     assert (record.state, key) == ("done", member.evaluation_key)
     assert record.results["toy.top1"] > 50, "this evaluation must tell most digits apart"
 

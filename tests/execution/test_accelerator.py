@@ -15,17 +15,17 @@ from safetensors.torch import load_file
 from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.interop.exporting import export_encoder
 from harness.models.resnet import ResNet
 from harness.planning.site import Site
 from harness.specs.base import Spec
-from harness.specs.choice import Choice
-from harness.specs.linear import Linear
-from harness.specs.logistic import Logistic
-from harness.specs.pretraining import Pretrain
+from harness.specs.choice import ChoiceSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.logistic import LogisticSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -36,7 +36,7 @@ if torch.cuda.is_available():
     pytest.skip("the simulated accelerator would replace CUDA", allow_module_level=True)
 
 PRETRAININGS = ("byol", "simclr", "constant target", "stop-gradient target", "raft", "batch-normalised", "supervised")
-SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
 CELLS = {  # the pretrainings of these table cells cover every objective and every kind of target network
     "byol": ("5b", "byol"),
     "simclr": ("5b", "simclr"),
@@ -56,14 +56,14 @@ CELLS = {  # the pretrainings of these table cells cover every objective and eve
 
 def small(spec: Spec) -> Spec:
     """Return a run's spec, shortened to a few updates; evaluations get an untrained encoder."""
-    if isinstance(spec, Pretrain):
+    if isinstance(spec, PretrainSpec):
         large = {"update_batch": 512, "statistics_batch": 512}  # few updates, because the simulated device is slow
         return replace(spec, schedule=replace(spec.schedule, epochs=1, warmup_epochs=0, **large))
     changes: dict[str, object] = {"steps": 2, "batch": 4, "crop": 17, "warmup_steps": 0, "samples": 8, "epochs": 1}
-    if isinstance(spec, Linear):
+    if isinstance(spec, LinearSpec):
         changes = {"batch": 256, "epochs": 1}
     known = {name: value for name, value in changes.items() if isinstance(getattr(spec, name, None), int)}
-    if isinstance(spec, Logistic):
+    if isinstance(spec, LogisticSpec):
         known = {"strengths": replace(spec.strengths, count=3, low=1.0)}  # fits with weaker ones converge slowly
     return replace(spec, subject=run_key(SUBJECT), **known)  # type: ignore[arg-type]
 
@@ -71,7 +71,7 @@ def small(spec: Spec) -> Spec:
 def runs_of(kind: str) -> list[Spec]:
     """Return the runs with which one kind of run is tested, in the order of their execution."""
     (member,) = expand_table(CELLS[kind][0], "laptop", 1, CELLS[kind][1]).members
-    if not isinstance(member.evaluation, Choice):
+    if not isinstance(member.evaluation, ChoiceSpec):
         return [small(member.subject if kind in PRETRAININGS else member.evaluation)]
     tried = [small(one) for one in member.candidates[:2]]
     chosen = replace(member.evaluation, subject=run_key(SUBJECT), candidates=tuple(run_key(one) for one in tried))
@@ -96,10 +96,10 @@ def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
             key = write_spec(runs, spec)
             with suppress(Exception):  # the tests read errors from the run's record
                 try:
-                    execute(key, context, stop_requested=lambda: True)
+                    execute_run(key, context, stop_requested=lambda: True)
                 except Stopped as stop:
                     (runs.run_folder(key) / "stopped").write_text(str(stop.step))
-                    execute(key, context)
+                    execute_run(key, context)
     return folder
 
 
@@ -115,7 +115,7 @@ def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
         assert (record.state, record.notes, record.error) == ("done", (), None)
         assert all(math.isfinite(value) for value in record.results.values())
         # A run that only tests the best candidate makes no updates, so it cannot be stopped after its first update.
-        only_tests = isinstance(spec, Choice) and spec.retrain is None
+        only_tests = isinstance(spec, ChoiceSpec) and spec.retrain is None
         assert (runs.run_folder(record.key) / "stopped").exists() != only_tests
 
 
@@ -124,7 +124,7 @@ def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
 def test_exported_encoder_needs_no_device(kind: str, carried_out: Path, tmp_path: Path) -> None:
     """Check that an encoder trained on the simulated device is exported to a file that other machines can load."""
     (spec,) = runs_of(kind)
-    assert isinstance(spec, Pretrain)
+    assert isinstance(spec, PretrainSpec)
     site = Site(home=carried_out / kind, data=tmp_path, tracking_uri="")
     export_encoder(run_key(spec), "safetensors", tmp_path / "encoder.safetensors", site.runs, lambda _: None)
     ResNet(spec.model.encoder, spec.model.width).load_state_dict(load_file(tmp_path / "encoder.safetensors"))
@@ -138,7 +138,7 @@ def rank_main(rank: int, folder: Path, data: Path, specs: list[Spec], stop_at: i
     looks = itertools.count(1)
     for spec in specs:
         with suppress(Stopped if rank == 0 else RuntimeError) if stop_at else nullcontext():
-            execute(run_key(spec), context, stop_requested=lambda: next(looks) == stop_at)
+            execute_run(run_key(spec), context, stop_requested=lambda: next(looks) == stop_at)
 
 
 def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int | None = None) -> list[Record]:
@@ -164,7 +164,7 @@ def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
 
 
 @pytest.mark.slow
-def test_resumption_on_two_ranks(tiny: tuple[Pretrain, Linear], tmp_path: Path, data: Path) -> None:
+def test_resumption_on_two_ranks(tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path, data: Path) -> None:
     """Check that a pretraining on two ranks, stopped near its end and resumed, gives the same results as on one."""
     subject, evaluation = tiny
     # A large learning rate would amplify rounding errors with every update.
@@ -176,5 +176,5 @@ def test_resumption_on_two_ranks(tiny: tuple[Pretrain, Linear], tmp_path: Path, 
     resumed = carried_out_by_two(tmp_path / "two", data, [subject, evaluation])
     assert [(record.state, record.environment["world"]) for record in resumed] == [("done", 2)] * 2
     context = RunContext(runs=str(tmp_path / "one"), data=str(data), commit="test")
-    alone = execute(write_spec(RunsFolder(tmp_path / "one"), subject), context)
+    alone = execute_run(write_spec(RunsFolder(tmp_path / "one"), subject), context)
     assert resumed[0].results == pytest.approx(alone.results, rel=1e-3)

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from harness.config.expand import expand_table
-from harness.specs.linear import Linear
+from harness.specs.linear import LinearSpec
 
 
 def test_table_7_forms_pairs() -> None:
     """Check that Table 7's four evaluations of an encoder form two pairs; within a pair, only the losses differ."""
     specs = expand_table("7", "imagenet", seeds=1).runs()
-    evaluations = {key: spec for key, spec in specs.items() if isinstance(spec, Linear)}
+    evaluations = {key: spec for key, spec in specs.items() if isinstance(spec, LinearSpec)}
     groups = defaultdict[object, list[str]](list)
     for key, spec in specs.items():
         if spec.features is not None:
@@ -43,7 +43,7 @@ def test_table_7_forms_pairs() -> None:
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_evaluations_that_share_features(tiny: tuple[Any, Linear], change: dict[str, Any]) -> None:
+def test_evaluations_that_share_features(tiny: tuple[Any, LinearSpec], change: dict[str, Any]) -> None:
     """Check that evaluations can share features even if loss, learning rates, optimizer or name differ."""
     spec = tiny[1]
     other = replace(spec, **change)
@@ -64,7 +64,7 @@ def test_evaluations_that_share_features(tiny: tuple[Any, Linear], change: dict[
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_evaluations_that_share_nothing(tiny: tuple[Any, Linear], change: dict[str, Any]) -> None:
+def test_evaluations_that_share_nothing(tiny: tuple[Any, LinearSpec], change: dict[str, Any]) -> None:
     """Check that evaluations share no features if the encoder, the images, their order or the views differ."""
     spec = tiny[1]
     own = spec.__dataclass_fields__.keys() & change.keys()
@@ -78,7 +78,7 @@ def test_every_setting_of_a_linear_evaluation_is_classified() -> None:
         "kind", "evaluation", "evaluation_version", "learning_rates", "momentum", "optimizer", "logit_clip",
         "logit_penalty",
     }  # fmt: skip
-    assert {field.name for field in fields(Linear)} - apart == {
+    assert {field.name for field in fields(LinearSpec)} - apart == {
         "subject",
         "data",
         "seed",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import get_type_hints
 
 from harness.execution.evaluate import CANDIDATE_TRAININGS, RUNNERS
-from harness.specs.base import Evaluation
+from harness.specs.base import EvaluationSpec
 from harness.specs.candidate import CandidateSpec
 from harness.specs.kinds import KINDS
 
@@ -13,7 +13,7 @@ from harness.specs.kinds import KINDS
 def test_every_evaluation_has_the_runner_for_its_spec() -> None:
     """Check that no evaluation can be planned that a worker cannot execute, or executes as another kind."""
     accepted = {kind: list(get_type_hints(runner).values())[1] for kind, runner in RUNNERS.items()}
-    assert accepted == {kind: cls for kind, cls in KINDS.items() if issubclass(cls, Evaluation)}
+    assert accepted == {kind: cls for kind, cls in KINDS.items() if issubclass(cls, EvaluationSpec)}
 
 
 def test_every_candidate_can_be_trained_again() -> None:

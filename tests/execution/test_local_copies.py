@@ -21,12 +21,12 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import local_copies
 from harness.execution.context import RunContext, requested_scratch
-from harness.execution.local_copies import dataset_of
-from harness.execution.run import execute
+from harness.execution.local_copies import open_run_dataset
+from harness.execution.run import execute_run
 from harness.execution.run_observer import RunObserver
 from harness.planning.site import read_site
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
@@ -57,7 +57,7 @@ def opened(runs: RunsFolder, shared: Path, scratch: Path, observer: RunObserver)
 
     def opening(**changes: Any) -> Dataset:
         place = RunContext(runs=str(runs.path), data=str(shared), commit="test", scratch=str(scratch))
-        return dataset_of("digits", replace(place, **changes), observer)
+        return open_run_dataset("digits", replace(place, **changes), observer)
 
     return opening
 
@@ -93,21 +93,21 @@ def test_only_the_files_that_a_run_reads_are_copied(
 
 
 def test_a_run_reads_the_copy(
-    runs: RunsFolder, shared: Path, scratch: Path, tiny: tuple[Pretrain, Linear], place: RunContext
+    runs: RunsFolder, shared: Path, scratch: Path, tiny: tuple[PretrainSpec, LinearSpec], place: RunContext
 ) -> None:
     """Check that a run gives the same results with a local copy of its dataset, and replaces a damaged copy."""
     spec = tiny[0]
     place = replace(place, data=str(shared), scratch=str(scratch))
     elsewhere = [RunsFolder(runs.path.with_name(name)) for name in ("shared", "changed")]
-    record = execute(write_spec(runs, spec), place)
+    record = execute_run(write_spec(runs, spec), place)
     assert (copies(scratch), record.notes) == (["train.beton"], ())
     key = write_spec(elsewhere[0], spec)
-    assert record.results == execute(key, replace(place, runs=str(elsewhere[0].path), scratch="")).results
+    assert record.results == execute_run(key, replace(place, runs=str(elsewhere[0].path), scratch="")).results
     change(next(scratch.rglob("train.beton")), 1000)
     key, again = write_spec(elsewhere[1], spec), replace(place, runs=str(elsewhere[1].path))
     with pytest.raises(DataError, match=r"train\.beton: these images have changed .*; if this is a copy"):
-        execute(key, again)
-    assert execute(key, again).results == record.results
+        execute_run(key, again)
+    assert execute_run(key, again).results == record.results
 
 
 def test_an_original_is_never_discarded(shared: Path, place: RunContext) -> None:
@@ -144,17 +144,17 @@ import pathlib, time
 from harness.execution import local_copies
 from harness.execution.run_observer import RunObserver
 from harness.execution.context import RunContext
-made = local_copies.Copies._made
+made = local_copies.LocalCopies._made
 def slowly(*given):
     print("copying")
     time.sleep(1)
     return made(*given)
-local_copies.Copies._made = slowly
+local_copies.LocalCopies._made = slowly
 watched = RunObserver(pathlib.Path({str(tmp_path)!r}), lambda: None)
 place = RunContext(runs="", data={str(shared)!r}, commit="test", scratch={str(scratch)!r})
 print("ready", flush=True)
 input()
-print(local_copies.dataset_of("digits", place, watched).beton_path("train"), watched.notes)
+print(local_copies.open_run_dataset("digits", place, watched).beton_path("train"), watched.notes)
 """
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     both = [subprocess.Popen([sys.executable, "-c", program], text=True, **pipes) for _ in range(2)]  # type: ignore[call-overload]
@@ -262,7 +262,7 @@ def test_a_requested_stop_ends_the_copying(
     """Check that a requested stop ends copying or waiting for a copy, so that the run can stop at its next update."""
     place = RunContext(runs=str(runs.path), data=str(shared), commit="test", scratch=str(scratch))
     asked = RunObserver(tmp_path / "run", lambda: None, lambda: True)
-    dataset = dataset_of("digits", place, asked)
+    dataset = open_run_dataset("digits", place, asked)
     folder = scratch / "digits" / dataset.manifest.files["train.beton"]["sha256"][:16]
     folder.mkdir(parents=True)
     with (folder / ".lock").open("w") as lock:

@@ -10,29 +10,29 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.execution.standalone import train
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
+from harness.execution.standalone import train_spec_file
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 
 
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
-def test_an_own_method_trains(name: str, tiny: tuple[Pretrain, Linear], data: Path, tmp_path: Path) -> None:
+def test_an_own_method_trains(name: str, tiny: tuple[PretrainSpec, LinearSpec], data: Path, tmp_path: Path) -> None:
     """Check that `harness train` needs only a spec and the method beside it, and refuses a method that was edited."""
     spec = replace(
         tiny[0], objective=replace(own_method_spec(EXAMPLE_METHODS[name]).objective, tau_base=None)
     ).canonical()
     spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))
     path, method = tmp_path / "spec.json", tmp_path / "method.py"
-    path.write_text(json.dumps(plain(spec)))
+    path.write_text(json.dumps(to_json_value(spec)))
     shutil.copy(EXAMPLE_METHODS[name], method)
     method.write_text("x = 1")
     with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
-        train(path, "cpu", 1, tmp_path, data)
+        train_spec_file(path, "cpu", 1, tmp_path, data)
     shutil.copy(EXAMPLE_METHODS[name], method)
-    assert train(path, "cpu", 1, tmp_path, data) == 0
+    assert train_spec_file(path, "cpu", 1, tmp_path, data) == 0
     runs, key = RunsFolder(tmp_path / "runs"), run_key(spec)
     record = runs.read(key)
     assert record is not None

@@ -12,12 +12,12 @@ import torch
 import torch.distributed as dist
 
 from harness.execution import local_copies
-from harness.execution.context import KILLED, RunContext
+from harness.execution.context import KILLED_FILE, RunContext
 from harness.execution.rehearsal import CheckpointLostError
-from harness.execution.run import DiskFullError, execute
+from harness.execution.run import DiskFullError, execute_run
 from harness.scheduling.failures import describe_lost_worker
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
@@ -25,7 +25,7 @@ from harness.training.pretraining import Pretraining
 from harness.training.schedules import total_updates
 from tests.support.ranks import on_two_ranks
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 HANGS_S = 16.0  # seconds for which a rank hangs, four times the timeout of the other rank
 
 
@@ -33,7 +33,7 @@ HANGS_S = 16.0  # seconds for which a rank hangs, four times the timeout of the 
 def rehearsal(runs: RunsFolder, place: RunContext) -> RunContext:
     """Return the context of a rehearsal that has already killed one of its runs on purpose."""
     runs.path.mkdir()
-    (runs.path.parent / KILLED).touch()
+    (runs.path.parent / KILLED_FILE).touch()
     return replace(place, rehearsal=True, checkpoint_seconds=0.0)
 
 
@@ -41,12 +41,12 @@ def test_a_rehearsed_run_is_interrupted_once(
     runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run in a rehearsal is interrupted once, uses few images, and reports the time of an update."""
-    monkeypatch.setattr(local_copies, "EXCERPT_IMAGES", 256)
+    monkeypatch.setattr(local_copies, "REHEARSAL_IMAGES", 256)
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped) as stopped:
-        execute(key, rehearsal)
+        execute_run(key, rehearsal)
     assert stopped.value.step == 1
-    record = execute(key, rehearsal)
+    record = execute_run(key, rehearsal)
     schedule, images = tiny[0].schedule, 256 + 200  # a rehearsal uses 256 training images and all 200 held-out images
     expected = total_updates(schedule.epochs, images, schedule.update_batch)
     assert (record.state, record.cost["updates"]) == ("done", expected)
@@ -57,11 +57,11 @@ def test_a_missing_checkpoint_is_an_error(runs: RunsFolder, rehearsal: RunContex
     """Check that a rehearsal fails if a checkpoint is missing, which shows that nodes do not share HARNESS_HOME."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
-        execute(key, rehearsal)
+        execute_run(key, rehearsal)
     for checkpoint in (runs.attempt_folder(key) / "checkpoints").iterdir():
         checkpoint.unlink()
     with pytest.raises(CheckpointLostError, match="HARNESS_HOME must be the same folder on every node"):
-        execute(key, rehearsal)
+        execute_run(key, rehearsal)
 
 
 def test_a_disk_too_small_for_checkpoints_is_found(
@@ -71,7 +71,7 @@ def test_a_disk_too_small_for_checkpoints_is_found(
     full = OSError(errno.ENOSPC, "No space left on device")
     monkeypatch.setattr(Pretraining, "state_dict", Mock(side_effect=full))
     with pytest.raises(DiskFullError, match="no space is left for"):
-        execute(write_spec(runs, tiny[0]), rehearsal)
+        execute_run(write_spec(runs, tiny[0]), rehearsal)
 
 
 def _hangs_on_one_rank(rank: int, context: RunContext, key: str) -> str | None:
@@ -87,7 +87,7 @@ def _hangs_on_one_rank(rank: int, context: RunContext, key: str) -> str | None:
     # The original method need not be restored, because this process ends with the test.
     Pretraining.results = results  # type: ignore[method-assign]
     try:
-        execute(key, context)
+        execute_run(key, context)
     except RuntimeError as error:
         return describe_lost_worker(error)
     return None
@@ -98,7 +98,7 @@ def test_a_hanging_rank_is_reported(runs: RunsFolder, rehearsal: RunContext, tin
     """Check that a hanging rank is reported instead of blocking the others forever."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
-        execute(key, rehearsal)
+        execute_run(key, rehearsal)
     assert on_two_ranks(_hangs_on_one_rank, rehearsal, key, silent_rank_s=HANGS_S / 4)[0] == (
         "another rank did not answer in time: it hung or was stopped"
     )
@@ -117,7 +117,7 @@ def _exchange_from_the_cpu(_rank: int, context: RunContext, key: str) -> str | N
     # The original method need not be restored, because this process ends with the test.
     Pretraining.results = results  # type: ignore[method-assign]
     try:
-        execute(key, replace(context, device=str(DEVICE)))
+        execute_run(key, replace(context, device=str(DEVICE)))
     except RuntimeError as error:
         return str(error)
     return None
@@ -130,6 +130,6 @@ def test_a_collective_on_the_wrong_device_is_found(runs: RunsFolder, rehearsal: 
     schedule = replace(tiny[0].schedule, update_batch=256, statistics_batch=256)  # few updates: the device is slow
     key = write_spec(runs, replace(tiny[0], schedule=schedule))
     with pytest.raises(Stopped):
-        execute(key, rehearsal)
+        execute_run(key, rehearsal)
     told = on_two_ranks(_exchange_from_the_cpu, rehearsal, key, accelerator=True)
     assert told == ["No backend type associated with device type cpu"] * 2

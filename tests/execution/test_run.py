@@ -21,17 +21,17 @@ from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.evaluation.selection import held_out
+from harness.evaluation.selection import selection_metric
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.models.heads import build_classifier
-from harness.specs.choice import Choice
-from harness.specs.finetune import Finetune
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.choice import ChoiceSpec
+from harness.specs.finetune import FinetuneSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.code_digest import code_digest
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
@@ -41,13 +41,13 @@ from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining
 from harness.training.state import build_state
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 EMPTY = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform"}
 
 
 def test_a_worker_reads_the_spec_of_the_driver(runs: RunsFolder, tiny: Tiny) -> None:
     """Check that a worker reads the spec that the driver wrote, under the same key."""
-    for spec in (*tiny, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)):
+    for spec in (*tiny, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)):
         key = write_spec(runs, spec)
         assert key == run_key(spec)
         assert read_spec(runs, key) == spec
@@ -56,7 +56,7 @@ def test_a_worker_reads_the_spec_of_the_driver(runs: RunsFolder, tiny: Tiny) -> 
 def test_a_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check what a pretraining and its linear evaluation store: records, encoder, chosen learning rate and metrics."""
     subject, evaluation = tiny[0], replace(tiny[1], epochs=4)
-    record = execute(write_spec(runs, subject), replace(place, checkpoint_seconds=3600.0))
+    record = execute_run(write_spec(runs, subject), replace(place, checkpoint_seconds=3600.0))
     assert record == runs.read(record.key)
     assert (record.state, record.kind, record.commit, record.error) == ("done", "pretrain", "test", None)
     assert set(record.results) == {f"pretrain.{name}" for name in EMPTY}
@@ -69,7 +69,7 @@ def test_a_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, t
     assert [point.step for point in MetricLog(folder / "spool.jsonl").read()] == list(range(1, 21))
     assert not (folder / "checkpoints").exists(), "a finished run needs no checkpoints"
 
-    measured = execute(write_spec(runs, evaluation), place)
+    measured = execute_run(write_spec(runs, evaluation), place)
     assert measured.state == "done"
     assert 30 < measured.results["linear_imagenet.top1"] <= measured.results["linear_imagenet.top5"] <= 100
     assert measured.selection == json.loads((runs.attempt_folder(measured.key) / "selection.json").read_text())
@@ -80,11 +80,11 @@ def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext,
     """Check that the record of a run that was resumed under another commit names both commits."""
     key, asked = write_spec(runs, tiny[0]), itertools.count()
     with pytest.raises(Stopped):
-        execute(key, replace(place, commit="first"), stop_requested=lambda: next(asked) == 5)
+        execute_run(key, replace(place, commit="first"), stop_requested=lambda: next(asked) == 5)
     for _ in range(2):  # the record must not name the same commit twice
         with pytest.raises(Stopped):
-            execute(key, replace(place, commit="second"), stop_requested=lambda: True)
-    record = execute(key, replace(place, commit="second"))
+            execute_run(key, replace(place, commit="second"), stop_requested=lambda: True)
+    record = execute_run(key, replace(place, commit="second"))
     assert record.state == "done"
     assert [one.commit for one in record.code_versions] == ["first", "second"]
     assert {one.code for one in record.code_versions} == {code_digest()}
@@ -94,19 +94,19 @@ def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext,
 def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a supervised pretraining scores the test images with its own classifier and saves its encoder."""
     subject = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
-    record = execute(write_spec(runs, subject), place)
+    record = execute_run(write_spec(runs, subject), place)
     assert (record.state, record.kind, record.flags) == ("done", "pretrain", {})
     assert set(record.results) == {f"pretrain.{name}" for name in ("loss", "train_top1", "top1", "top5")}
     assert record.results["pretrain.top1"] > 70
     checkpoint = torch.load(max((runs.attempt_folder(record.key) / "checkpoints").iterdir()))["state"]["network"]
     assert record.results["pretrain.top1"] == pytest.approx(_top1(subject, checkpoint, Path(place.data)))
-    measured = execute(write_spec(runs, replace(tiny[1], subject=record.key)), place)
+    measured = execute_run(write_spec(runs, replace(tiny[1], subject=record.key)), place)
     assert measured.results["linear_imagenet.top1"] > 70
 
 
-def _top1(spec: Pretrain, state: dict[str, torch.Tensor], data: Path) -> float:
+def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> float:
     """Return a checkpoint's test accuracy on the digits dataset, computed without the harness's scorer."""
     dataset = open_dataset("digits", data)
     network = build_classifier(spec.model, dataset.classes).eval()
@@ -130,18 +130,18 @@ def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> No
     encoder = replace(member.subject, seed=3)
     write_spec(runs, encoder)
     first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in member.candidates)
-    assert isinstance(member.evaluation, Choice)
+    assert isinstance(member.evaluation, ChoiceSpec)
     keys = (run_key(first), run_key(second))
     choice = replace(member.evaluation, subject=run_key(encoder), candidates=keys)
     key = write_spec(runs, choice)
     write_spec(runs, first)
     with pytest.raises(RuntimeError, match=f"candidate {keys[0]} has not finished"):
-        execute(key, place)
-    found = [execute(write_spec(runs, one), place) for one in (first, second)]
+        execute_run(key, place)
+    found = [execute_run(write_spec(runs, one), place) for one in (first, second)]
     assert [record.state for record in found] == ["done", "done"]
-    assert all(set(record.results) == {held_out(first)} for record in found)
-    record = execute(key, place)
-    scores = [one.results[held_out(first)] for one in found]
+    assert all(set(record.results) == {selection_metric(first)} for record in found)
+    record = execute_run(key, place)
+    scores = [one.results[selection_metric(first)] for one in found]
     best = scores.index(max(scores))
     assert record.selection["scores"] == scores
     assert record.selection["chosen"] == record.selection["candidates"][best]
@@ -150,15 +150,15 @@ def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> No
     assert record.results["finetune.top1"] == pytest.approx(_top1(_as_pretrained(first), network, Path(place.data)))
     assert record.results["finetune.top1"] <= record.results["finetune.top5"] <= 100
     assert not (runs.attempt_folder(keys[1 - best]) / "network.safetensors").exists(), "nothing needs the other network"
-    again = execute(write_spec(runs, replace(choice, evaluation="semi")), place)
+    again = execute_run(write_spec(runs, replace(choice, evaluation="semi")), place)
     assert again.selection["chosen"] == record.selection["chosen"]
     assert again.results["semi.top1"] == record.results["finetune.top1"]
 
 
-def _as_pretrained(spec: Finetune) -> Pretrain:
+def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
     """Return a supervised pretraining that has the same network as a fine-tuning, for use as argument of `_top1`."""
     subject = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     assert subject.data.image_size == spec.data.image_size
     return subject
 
@@ -170,13 +170,13 @@ def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContex
     good = replace(member.candidates[0], epochs=1)
     bad = replace(good, learning_rate=1e30)
     keys = tuple(write_spec(runs, one) for one in (bad, good))
-    assert execute(keys[0], place).state == "diverged"
-    execute(keys[1], place)
+    assert execute_run(keys[0], place).state == "diverged"
+    execute_run(keys[1], place)
     choice = write_spec(runs, replace(member.evaluation, candidates=keys))
-    record = execute(choice, place)
+    record = execute_run(choice, place)
     assert record.selection["scores"][0] is None
     assert keys[1] in str(record.selection["chosen"])
-    none = execute(write_spec(runs, replace(member.evaluation, candidates=keys[:1])), place)
+    none = execute_run(write_spec(runs, replace(member.evaluation, candidates=keys[:1])), place)
     assert (none.state, none.error, none.results) == ("diverged", "all 1 candidates diverged", {})
     assert not (runs.attempt_folder(none.key) / "selection.json").exists()
 
@@ -185,7 +185,7 @@ def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContex
 def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that the saved encoder is the online encoder after the last update, with its running statistics."""
     key = write_spec(runs, tiny[0])
-    execute(key, place)
+    execute_run(key, place)
     encoder = load_file(runs.attempt_folder(key) / "encoder.safetensors")
     checkpoint = torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()))["state"]["networks"][0]
     kept = {name.removeprefix("encoder."): value for name, value in checkpoint.items() if name.startswith("encoder.")}
@@ -197,7 +197,7 @@ def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunCon
 
 def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: Tiny) -> None:
     """Check that the `untrained` baseline has the initial weights of a pretraining with the same seed."""
-    spec = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
+    spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
     untrained = load_encoder(runs, write_spec(runs, spec)).state_dict()
     started = build_state(tiny[0], torch.device("cpu"), Ranks.join(64, 64)).online.encoder.state_dict()
     assert all(torch.equal(untrained[name], started[name]) for name in started)
@@ -207,7 +207,7 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     """Check that an error is recorded, with its traceback, and also raised to the caller."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(DataError):
-        execute(key, replace(place, data=str(tmp_path / "nowhere")))
+        execute_run(key, replace(place, data=str(tmp_path / "nowhere")))
     record = runs.read(key)
     assert record is not None
     assert record.state == "failed"
@@ -227,7 +227,7 @@ def test_a_batch_that_the_ranks_cannot_share(
         monkeypatch.setattr(f"harness.execution.{room}.from_rank_0", lambda act: act())
     key = write_spec(runs, tiny[1])
     with pytest.raises(ValueError, match="3 ranks cannot share a batch of 64 evenly"):
-        execute(key, place)
+        execute_run(key, place)
     assert "3 ranks cannot share" in str(getattr(runs.read(key), "error", ""))
 
 
@@ -239,7 +239,7 @@ def test_a_killed_run_resumes(runs: RunsFolder, place: RunContext, tiny: Tiny, m
     """Check that a killed run is recorded as `running`, and that it resumes with the results of an undisturbed run."""
     other = RunsFolder(runs.path.parent / "undisturbed")
     key = write_spec(runs, tiny[0])
-    execute(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
+    execute_run(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
     made = Pretraining.update
 
     def update(self: Pretraining, step: int, batch: Any) -> None:
@@ -249,10 +249,10 @@ def test_a_killed_run_resumes(runs: RunsFolder, place: RunContext, tiny: Tiny, m
 
     monkeypatch.setattr(Pretraining, "update", update)
     with pytest.raises(Killed):
-        execute(key, replace(place, checkpoint_seconds=0.0))
+        execute_run(key, replace(place, checkpoint_seconds=0.0))
     monkeypatch.setattr(Pretraining, "update", made)
     assert getattr(runs.read(key), "state", None) == "running"
-    record = execute(key, place)
+    record = execute_run(key, place)
     assert record.state == "done"
     one, two = (load_file(folder.attempt_folder(key) / "encoder.safetensors") for folder in (runs, other))
     assert all(torch.equal(one[name], two[name]) for name in one)
@@ -273,7 +273,7 @@ def test_a_diverged_run_is_recorded(
 
     monkeypatch.setattr(Pretraining, "update", update)
     key = write_spec(runs, tiny[0])
-    record = execute(key, place)
+    record = execute_run(key, place)
     assert record == runs.read(key)
     assert record.state == "diverged"
     assert "update 5" in str(record.error)
@@ -290,4 +290,4 @@ def test_a_full_gpu_outside_an_update(
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))
     monkeypatch.setattr(augment, "make_views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
     with pytest.raises(DeviceFullError, match="needs more than the GPU's 80 GB"):
-        execute(write_spec(runs, tiny[0]), place)
+        execute_run(write_spec(runs, tiny[0]), place)

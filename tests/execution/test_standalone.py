@@ -13,23 +13,23 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError, UserError
-from harness.execution.context import online_classifier, online_knn
-from harness.execution.standalone import train
+from harness.execution.context import online_classifier_enabled, online_knn_enabled
+from harness.execution.standalone import train_spec_file
 from harness.planning.site import read_site
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 def written(spec: object, folder: Path) -> Path:
     """Write a spec as SPEC.json and return its path."""
     path = folder / "spec.json"
-    path.write_text(json.dumps(plain(spec)))
+    path.write_text(json.dumps(to_json_value(spec)))
     return path
 
 
@@ -37,8 +37,8 @@ def test_a_pretraining_and_its_evaluation(
     tiny: Tiny, data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that a pretraining and its evaluation run one after the other and print their results."""
-    assert train(written(tiny[0], tmp_path), "cpu", 1, tmp_path, data) == 0
-    assert train(written(tiny[1], tmp_path), "cpu", 1, tmp_path, data) == 0
+    assert train_spec_file(written(tiny[0], tmp_path), "cpu", 1, tmp_path, data) == 0
+    assert train_spec_file(written(tiny[1], tmp_path), "cpu", 1, tmp_path, data) == 0
     said = capsys.readouterr().out
     assert f"done: {tmp_path / 'runs' / run_key(tiny[1])}" in said
     assert "linear_imagenet.top1: " in said
@@ -48,7 +48,7 @@ def test_a_pretraining_and_its_evaluation(
 def test_errors_are_one_sentence(tiny: Tiny, data: Path, tmp_path: Path) -> None:
     """Check the errors for a missing or invalid spec file, a missing encoder or dataset, and an unknown device."""
     subject, evaluation = tiny
-    untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    untrained = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     broken = tmp_path / "broken.json"
     broken.write_text('{"kind": "pretrain"}')
     deep = tmp_path / "deep.json"
@@ -65,7 +65,7 @@ def test_errors_are_one_sentence(tiny: Tiny, data: Path, tmp_path: Path) -> None
     for spec, device, where, problem in cases:
         path = spec if isinstance(spec, Path) else written(spec, tmp_path)
         with pytest.raises(UserError, match=problem):
-            train(path, device, 1, tmp_path / "home", where)
+            train_spec_file(path, device, 1, tmp_path / "home", where)
 
 
 def test_measurements_during_training_are_switched_by_1_or_0(
@@ -76,22 +76,24 @@ def test_measurements_during_training_are_switched_by_1_or_0(
         monkeypatch.setenv("HARNESS_ONLINE_CLASSIFIER", text)
         monkeypatch.setenv("HARNESS_ONLINE_KNN", text)
         site = read_site()
-        assert online_classifier() == online_knn() == site.online_classifier == site.online_knn == wanted
+        assert (
+            online_classifier_enabled() == online_knn_enabled() == site.online_classifier == site.online_knn == wanted
+        )
     for variable in ("HARNESS_ONLINE_KNN", "HARNESS_ONLINE_CLASSIFIER"):
         monkeypatch.setenv(variable, "yes")
         with pytest.raises(ConfigError, match=f"{variable}=yes: must be 1 or 0"):
-            train(written(tiny[0], tmp_path), "cpu", 1, tmp_path, data)
+            train_spec_file(written(tiny[0], tmp_path), "cpu", 1, tmp_path, data)
     assert not (tmp_path / "runs").exists()
 
 
 def test_an_untrained_encoder_needs_only_its_spec(tiny: Tiny, data: Path, tmp_path: Path) -> None:
     """Check that an untrained encoder can be evaluated from its spec alone, because the seed determines its weights."""
-    untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    untrained = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     from harness.tracking.spec_file import write_spec  # noqa: PLC0415
 
     key = write_spec(RunsFolder(tmp_path / "runs"), untrained)
     evaluation = replace(tiny[1], subject=key, epochs=1)
-    assert train(written(evaluation, tmp_path), "cpu", 1, tmp_path, data) == 0
+    assert train_spec_file(written(evaluation, tmp_path), "cpu", 1, tmp_path, data) == 0
 
 
 def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -102,12 +104,12 @@ def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest
     candidate = replace(member.candidates[0], epochs=3)
     choice = replace(member.evaluation, candidates=(run_key(candidate),))
     with pytest.raises(ConfigError, match=f"evaluates {member.subject_key}, which has no encoder"):
-        train(written(candidate, tmp_path), "cpu", 1, tmp_path, data)
+        train_spec_file(written(candidate, tmp_path), "cpu", 1, tmp_path, data)
     write_spec(RunsFolder(tmp_path / "runs"), member.subject)
     with pytest.raises(ConfigError, match=f"needs candidate {run_key(candidate)}, which has not finished"):
-        train(written(choice, tmp_path), "cpu", 1, tmp_path, data)
-    assert train(written(candidate, tmp_path), "cpu", 1, tmp_path, data) == 0
-    assert train(written(choice, tmp_path), "cpu", 1, tmp_path, data) == 0
+        train_spec_file(written(choice, tmp_path), "cpu", 1, tmp_path, data)
+    assert train_spec_file(written(candidate, tmp_path), "cpu", 1, tmp_path, data) == 0
+    assert train_spec_file(written(choice, tmp_path), "cpu", 1, tmp_path, data) == 0
     said = capsys.readouterr().out
     assert "finetune.valid.top1: " in said
     assert "finetune.top5: " in said
@@ -131,5 +133,5 @@ def test_notes_cannot_control_the_terminal(
 ) -> None:
     """Check that control characters in the notes of a run are printed escaped."""
     write(tiny[0], "done", notes=("\x1b[2J\ndone",))
-    assert train(written(tiny[0], tmp_path), "cpu", 1, tmp_path, None) == 0
+    assert train_spec_file(written(tiny[0], tmp_path), "cpu", 1, tmp_path, None) == 0
     assert "note: \\x1b[2J\\ndone\n" in capsys.readouterr().out

@@ -13,11 +13,11 @@ from unittest.mock import Mock
 import pytest
 import torch.distributed as dist
 
-from harness.execution.active_run import ranks_of
+from harness.execution.active_run import assign_ranks
 from harness.execution.context import RunContext
-from harness.execution.run import execute
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.execution.run import execute_run
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
@@ -40,11 +40,11 @@ def test_ranks_that_share_statistics_do_not_wait_for_ever(monkeypatch: pytest.Mo
     """Check that process groups that share batch statistics have the run's timeout instead of torch's default."""
     monkeypatch.setattr(dist, "new_group", groups := Mock(wraps=dist.new_group))
     with first_of(4):
-        ranks_of(pretrain(BYOL, update=8, statistics=4), replace(place_of(tmp_path, tmp_path), silent_rank_s=7.0))
+        assign_ranks(pretrain(BYOL, update=8, statistics=4), replace(place_of(tmp_path, tmp_path), silent_rank_s=7.0))
     assert [made.args for made in groups.mock_calls] == [([0, 1], timedelta(seconds=7)), ([2, 3], timedelta(seconds=7))]
 
 
-def spec_of(tiny: tuple[Pretrain, Linear], seed: int) -> tuple[Pretrain, Linear]:
+def spec_of(tiny: tuple[PretrainSpec, LinearSpec], seed: int) -> tuple[PretrainSpec, LinearSpec]:
     """Return a pretraining long enough to be interrupted in the middle, and its evaluation."""
     schedule = replace(tiny[0].schedule, epochs=EPOCHS, update_batch=BATCH, statistics_batch=BATCH)
     subject = replace(tiny[0], seed=seed, schedule=schedule)
@@ -56,19 +56,19 @@ def place_of(home: Path, data: Path) -> RunContext:
     return RunContext(runs=str(home), data=str(data), commit="test")
 
 
-def bring(home: Path, data: Path, spec: Pretrain | Linear) -> None:
+def bring(home: Path, data: Path, spec: PretrainSpec | LinearSpec) -> None:
     """Execute a run on one worker until it ends."""
-    execute(write_spec(RunsFolder(home), spec), place_of(home, data))
+    execute_run(write_spec(RunsFolder(home), spec), place_of(home, data))
 
 
 def rank_main(rank: int, key: str, place: RunContext, updates: int) -> None:
     """Execute a run on one of two ranks; rank 0 is asked to stop after `updates` updates."""
     asked = itertools.count(1)
     with suppress(Stopped if rank == 0 else RuntimeError):  # the other rank fails at its next collective
-        execute(key, place, stop_requested=lambda: next(asked) == updates)
+        execute_run(key, place, stop_requested=lambda: next(asked) == updates)
 
 
-def on_two(home: Path, data: Path, spec: Pretrain | Linear, updates: int = ALL) -> str:
+def on_two(home: Path, data: Path, spec: PretrainSpec | LinearSpec, updates: int = ALL) -> str:
     """Start or resume a run on two workers, for at most `updates` updates, and return its key."""
     key = write_spec(RunsFolder(home), spec)
     on_two_ranks(rank_main, key, place_of(home, data), updates)
@@ -95,7 +95,7 @@ def scores(home: Path, evaluated: str) -> object:
 
 
 @pytest.mark.slow
-def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: tuple[Pretrain, Linear]) -> None:
+def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: tuple[PretrainSpec, LinearSpec]) -> None:
     """Check that losses and accuracy agree whether two workers finish a run or one worker takes over after update 20.
 
     The number of workers changes only after update 20, because rounding differences grow in the first updates. If two

@@ -12,7 +12,7 @@ from harness.core.from_dict import from_dict
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
 from harness.planning.site import Site
-from harness.specs.imported import Imported
+from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder
 
@@ -35,7 +35,7 @@ def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
         assert import_encoder(file, name, here.runs, "unknown", said.append) == 0
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
         described.pop("source")
-        return run_key(from_dict(Imported, {"kind": "imported", **described})), said
+        return run_key(from_dict(ImportedEncoderSpec, {"kind": "imported", **described})), said
 
     return run
 

@@ -19,9 +19,9 @@ from harness.interop.exporting import export_encoder
 from harness.models.resnet import ResNet
 from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.kinds import spec_from
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.kinds import parse_spec
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.attempt import Attempt
 from harness.tracking.runs_folder import RunsFolder
@@ -29,7 +29,7 @@ from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 def silent(_: str) -> None:
@@ -90,7 +90,7 @@ def test_a_trained_encoder_is_exported(
     export_encoder(key, "safetensors", None, here.runs, silent)
     with safe_open(f"resnet_tiny-{key}.safetensors", "pt") as file:
         facts = file.metadata()
-    assert run_key(spec_from(json.loads(facts["spec"]), Pretrain)) == facts["key"] == key
+    assert run_key(parse_spec(json.loads(facts["spec"]), PretrainSpec)) == facts["key"] == key
     assert (facts["image_size"], json.loads(facts["std"])) == (str(tiny[0].data.image_size), list(IMAGENET_STD))
     back = load_file(f"resnet_tiny-{key}.safetensors")
     assert set(back) == set(state)

@@ -21,7 +21,7 @@ from harness.config.experiment_files import read_experiment_file
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
 from harness.models.resnet import ResNet
@@ -35,11 +35,11 @@ from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.footer import footer_lines
 from harness.scheduling.driver import check_imported_encoders
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.imported import Imported
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.runs_folder import RunsFolder
@@ -47,7 +47,7 @@ from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 def silent(_: str) -> None:
@@ -61,7 +61,7 @@ def test_an_import_is_recorded_as_a_finished_run(
     file = GOLDEN / "byol_small_checkpoint.pkl"
     key, said = imported(file)
     record, spec = runs.read(key), read_spec(runs, key)
-    assert isinstance(spec, Imported)
+    assert isinstance(spec, ImportedEncoderSpec)
     assert run_key(spec) == key
     assert (spec.encoder, spec.padding) == ("bottleneck-64-2x4-2x8-2x16-2x32", "same")
     assert record is not None
@@ -99,7 +99,7 @@ def test_every_name_of_a_tensorflow_checkpoint_gives_the_same_run(
     assert record is not None
     sha256 = hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()
     assert record.environment == {"imported": {"file": files[0].name, "origin": "tensorflow", "sha256": sha256}}
-    assert isinstance(spec, Imported)
+    assert isinstance(spec, ImportedEncoderSpec)
     assert run_key(replace(spec, inputs="normalised")) != key
     truth = np.load(GOLDEN / "simclr_tiny_io.npz")
     plain = torch.from_numpy(truth["inputs_nhwc_uint8"]).permute(0, 3, 1, 2) / 255
@@ -139,8 +139,8 @@ def test_an_imported_encoder_is_evaluated_like_ours(
     torch.manual_seed(3)
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
     key, _ = imported(tmp_path / "ours.pth")
-    same = write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
-    theirs, ours = (execute(write_spec(runs, replace(tiny[1], subject=subject)), place) for subject in (key, same))
+    same = write_spec(runs, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
+    theirs, ours = (execute_run(write_spec(runs, replace(tiny[1], subject=subject)), place) for subject in (key, same))
     assert theirs.state == "done"
     assert theirs.results == ours.results
 

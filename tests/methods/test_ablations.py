@@ -12,7 +12,7 @@ from torch import Tensor
 from harness.methods.ablations import distance_loss, pair_loss
 from harness.methods.raft import align_loss
 from harness.methods.simclr import infonce_loss
-from harness.specs.pretraining import Objective
+from harness.specs.pretraining import ObjectiveSpec
 from tests.support.batch_slices import slice_for_ranks
 
 DECLARED: dict[str, dict[str, Any]] = {
@@ -28,10 +28,10 @@ DECLARED: dict[str, dict[str, Any]] = {
 }
 
 
-def objective(**changes: Any) -> Objective:
+def objective(**changes: Any) -> ObjectiveSpec:
     """Return BYOL's objective with some settings changed."""
     byol: dict[str, Any] = {"name": "bootstrap", "beta": 0.0, "temperature": None}
-    return Objective(**{**byol, "predictor": True, "target": "ema", "tau_base": 0.99, **changes})
+    return ObjectiveSpec(**{**byol, "predictor": True, "target": "ema", "tau_base": 0.99, **changes})
 
 
 def draw(batch: int = 6, features: int = 4) -> list[Tensor]:

@@ -22,8 +22,8 @@ from harness.evaluation.linear import LinearEvaluation
 from harness.interop.conventions import use_same_padding
 from harness.models.resnet import ENCODERS, Architecture, Bottleneck, ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.state import State, build_state
 from harness.training.step import Plan, update
@@ -85,7 +85,7 @@ def load_batch(step: int) -> tuple[Tensor, Tensor, Tensor]:
     return view1, view2, torch.from_numpy(RELEASED["labels"][rows])
 
 
-def released_spec() -> Pretrain:
+def released_spec() -> PretrainSpec:
     """Return the spec of the pretraining that the released code has executed."""
     spec = pretrain({**BYOL, "tau_base": SETTINGS["tau_base"]}, update=BATCH, statistics=BATCH)
     heads = {name: tuple(SETTINGS[name]) for name in ("projector", "predictor")}
@@ -156,7 +156,7 @@ def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyP
     assert min(errors.values()) > 1e5 * TOLERANCE
 
 
-def test_linear_evaluation_follows_the_released_code(tiny: tuple[Pretrain, Linear], digits: Dataset) -> None:
+def test_linear_evaluation_follows_the_released_code(tiny: tuple[PretrainSpec, LinearSpec], digits: Dataset) -> None:
     """Check 10 updates of a linear classifier on the encoder that the released code has pretrained."""
     encoder = ResNet("narrow")
     use_same_padding(encoder)

@@ -11,9 +11,9 @@ from torch import nn
 
 from harness.models.heads import EncoderWithProjector, Target, build_classifier, build_predictor
 from harness.models.norm import BatchNorm, find_batch_norms, update_running_stats
-from harness.specs.pretraining import Model
+from harness.specs.pretraining import ModelSpec
 
-MODEL = Model(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
+MODEL = ModelSpec(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
 
 
 @pytest.fixture
@@ -138,7 +138,9 @@ def test_predictor_maps_projections_to_projections() -> None:
     head = build_predictor(MODEL)
     assert head is not None
     assert head(torch.randn(4, 8)).shape == (4, 8)
-    assert build_predictor(Model(encoder="resnet_tiny", width=1, norm="batch", projector=(8,), predictor=None)) is None
+    assert (
+        build_predictor(ModelSpec(encoder="resnet_tiny", width=1, norm="batch", projector=(8,), predictor=None)) is None
+    )
 
 
 def test_network_returns_representation_and_projection(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
@@ -150,7 +152,7 @@ def test_network_returns_representation_and_projection(online: EncoderWithProjec
     assert names == {BatchNorm.__name__}
 
 
-def build(model: Model) -> nn.ModuleList:
+def build(model: ModelSpec) -> nn.ModuleList:
     """Return a predictor and an online network, always created with the same seed."""
     torch.manual_seed(5)
     head = build_predictor(model)

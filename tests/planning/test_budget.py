@@ -22,11 +22,11 @@ from harness.planning.disk_space import kept_disk_bytes
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
 from harness.specs.base import Spec
-from harness.specs.costs import Form
-from harness.specs.imported import Imported
-from harness.specs.pretraining import Subject
-from harness.specs.run_key import plain, run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.costs import WorkloadShape
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.pretraining import EncoderSpec
+from harness.specs.run_key import run_key, to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 
@@ -45,7 +45,7 @@ class Graph:
 
     def __init__(self, expansions: Collection[ExpandedTable], states: dict[str, str] | None = None) -> None:
         self.specs: dict[str, Spec] = {}
-        self.subjects: dict[str, Subject] = {}
+        self.subjects: dict[str, EncoderSpec] = {}
         self.tables: defaultdict[str, set[str]] = defaultdict(set)
         self.states = states or {}
         self.asked = 0
@@ -55,7 +55,7 @@ class Graph:
                 tried = {run_key(candidate): candidate for candidate in member.candidates}
                 own = {member.subject_key: member.subject, **tried, member.evaluation_key: member.evaluation}
                 for key, spec in own.items():
-                    if isinstance(spec, RandomEncoder | Imported):
+                    if isinstance(spec, UntrainedEncoderSpec | ImportedEncoderSpec):
                         continue
                     self.specs[key] = spec
                     self.tables[expansion.table].add(key)
@@ -94,7 +94,7 @@ class Remembered(RunsFolder):
         if key not in self._graph.states:
             return None
         spec = self._graph.specs[key]
-        facts = {"key": key, "kind": spec.kind, "spec": plain(spec), "commit": "", "environment": {}}
+        facts = {"key": key, "kind": spec.kind, "spec": to_json_value(spec), "commit": "", "environment": {}}
         return from_dict(Record, {**facts, "state": self._graph.states[key], "started_unix_s": 0.0})
 
 
@@ -187,7 +187,7 @@ def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
     runs = []
     for number, one in enumerate(costs):
         cells = tuple(f"table{name}:cell" for name, numbers in wants.items() if number in numbers)
-        cost = RunCost(Form("linear", "resnet50_x1", 224), 0.0, float(one), 0)
+        cost = RunCost(WorkloadShape("linear", "resnet50_x1", 224), 0.0, float(one), 0)
         runs.append(PlannedRun(str(number), spec, "missing", cells, 0, cost))
     return Plan("imagenet", tuple(runs), {}, 0, SCALE)
 

@@ -12,7 +12,7 @@ from torch.utils.flop_counter import FlopCounterMode
 from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
 from harness.core.errors import ConfigError
-from harness.evaluation.depth import filters
+from harness.evaluation.depth import decoder_filters
 from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
 from harness.models.heads import Classifier
 from harness.models.pass_cost import count_activation_bytes, count_multiply_adds, count_recomputation_bytes
@@ -21,15 +21,15 @@ from harness.models.resnet import ENCODERS, ResNet
 from harness.planning import cost_model
 from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
 from harness.planning.machines import Machine
-from harness.specs.costs import Form
+from harness.specs.costs import WorkloadShape
 from harness.specs.datasets import DATASETS
-from harness.specs.depth import Depth
-from harness.specs.detection import REGIONS, Detection
-from harness.specs.linear import Linear
-from harness.specs.logistic import PASSES
-from harness.specs.pretraining import Pretrain
-from harness.specs.segmentation import Segmentation
-from harness.specs.untrained import RandomEncoder
+from harness.specs.depth import DepthSpec
+from harness.specs.detection import TEST_REGIONS, DetectionSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.logistic import PASSES_PER_FIT
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.segmentation import SegmentationSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.training.distributed import Ranks
 from harness.training.state import build_state, build_supervised
 from harness.training.step import Plan, group_loss
@@ -78,10 +78,10 @@ def test_costs_file_has_every_encoder() -> None:
             assert set(read_network_costs().encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
 
 
-def pretraining(cell: str) -> Pretrain:
+def pretraining(cell: str) -> PretrainSpec:
     """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
     subject = expand_table("5b", "laptop", seeds=1, cell=cell).members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     return subject
 
 
@@ -102,7 +102,7 @@ def test_cost_of_a_pretraining(cell: str) -> None:
 def test_cost_of_a_supervised_pretraining() -> None:
     """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
     spec = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
-    assert isinstance(spec, Pretrain)
+    assert isinstance(spec, PretrainSpec)
     state = build_supervised(spec, 10, torch.device("cpu"), Ranks.join(32, 32))
     with FlopCounterMode(display=False) as counter:
         state.network(torch.randn(4, 3, 16, 16)).sum().backward()
@@ -123,7 +123,7 @@ def test_cost_of_a_linear_evaluation() -> None:
     heads = 2 * 5 * 64 * 10
     expected = spec.epochs * 1097 * (forward + 3 * heads) + 700 * (forward + heads)
     assert estimate_cost(spec, {spec.subject: member.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
-    untrained = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    untrained = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     assert estimate_cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
@@ -155,9 +155,9 @@ def test_cost_of_a_logistic_evaluation() -> None:
     member = expand_table("3", "laptop", cell="linear_byol_pets").members[0]
     found = estimate_cost(member.evaluation, {member.subject_key: member.subject}, SCALE)
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
-    fits = PASSES * (45 * 120 + 150) * (2 * 64 * 5) * 2
+    fits = PASSES_PER_FIT * (45 * 120 + 150) * (2 * 64 * 5) * 2
     assert found.flops == pytest.approx(passes + fits, rel=1e-12)
-    assert found.form == Form("logistic", "resnet_tiny_x1", 64)
+    assert found.form == WorkloadShape("logistic", "resnet_tiny_x1", 64)
     assert found.disk_bytes == found.kept_bytes == 200 * 64 * 4, "only the cached features take disk space"
 
 
@@ -193,7 +193,7 @@ def test_device_time_depends_on_the_machine() -> None:
 def test_measured_speeds_replace_assumed_ones() -> None:
     """Check that measured speeds replace assumed ones only for the same kind of run, encoder and image size."""
     spec = pretraining("byol")
-    form = Form("pretrain", "resnet_tiny_x1", 16)
+    form = WorkloadShape("pretrain", "resnet_tiny_x1", 16)
     assumed = estimate_cost(spec, {}, SCALE)
     assert assumed.form == form
     measured = estimate_cost(spec, {}, MachineSpeeds(MACHINE, {form: Speed(4.0, 3)}))
@@ -217,7 +217,7 @@ def test_disk_space_of_a_pretraining() -> None:
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an encoder or image size that costs.yaml lacks gets the same cost as if it were listed."""
     spec = pretraining("byol")
-    evaluation: Linear = expand_table("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
+    evaluation: LinearSpec = expand_table("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
     others = {evaluation.subject: spec}
     listed = [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)]
     known = read_network_costs().encoders["resnet_tiny_x1"]
@@ -262,7 +262,7 @@ def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
         if kind == "segmentation":
             model: nn.Module = FCN(body, 21)
         elif kind == "depth":
-            model = DepthNetwork(body, filters(body))
+            model = DepthNetwork(body, decoder_filters(body))
         else:
             model = FasterRCNN(body, 20)
     assert figure.parameters == sum(parameter.numel() for parameter in model.parameters())
@@ -275,7 +275,7 @@ def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
     if isinstance(model, FasterRCNN):
         channels = body.get_parameter(f"{body.stages[-1]}.0.conv1.weight").shape[1]
         assert figure.region == count_multiply_adds(_Region(model), (1, channels, ROI_POOL_SIDE, ROI_POOL_SIDE))
-        assert model.eval().proposals.post_nms_top_n() == REGIONS
+        assert model.eval().proposals.post_nms_top_n() == TEST_REGIONS
 
 
 @pytest.mark.parametrize("profile", profile_names())
@@ -291,15 +291,15 @@ def test_cost_of_a_segmentation() -> None:
     """Check that a segmentation costs three forward passes per training image, and one per scored image."""
     member = expand_table("4a", "laptop", 1, "byol_segmentation").members[0]
     one = member.candidates[0]
-    assert isinstance(one, Segmentation)
+    assert isinstance(one, SegmentationSpec)
     figure = read_network_costs().scenes["segmentation"]["resnet_tiny_x1"]
     pass_flops = 2 * figure.multiply_adds[f"{one.crop}x{one.crop}"]
     found = estimate_cost(one, member.specs, SCALE)
     assert found.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 30), rel=1e-12)
-    assert found.form == Form("segmentation", "resnet_tiny_x1", one.crop)
+    assert found.form == WorkloadShape("segmentation", "resnet_tiny_x1", one.crop)
     chosen = estimate_cost(member.evaluation, member.specs, SCALE)
     assert chosen.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 50), rel=1e-12)
-    assert chosen.form == Form("choice", "resnet_tiny_x1", one.crop)
+    assert chosen.form == WorkloadShape("choice", "resnet_tiny_x1", one.crop)
     assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
 
 
@@ -307,7 +307,7 @@ def test_cost_of_a_depth_estimation() -> None:
     """Check that depth estimation costs three forward passes per training image, and one per test image."""
     member = expand_table("4b", "laptop", 1, "byol").members[0]
     spec = member.evaluation
-    assert isinstance(spec, Depth)
+    assert isinstance(spec, DepthSpec)
     height, width = spec.crop
     forward = 2 * read_network_costs().scenes["depth"]["resnet_tiny_x1"].multiply_adds[f"{height}x{width}"]
     expected = forward * (3 * spec.steps * spec.batch + 10)
@@ -318,7 +318,7 @@ def test_cost_of_a_detection() -> None:
     """Check the cost of a detection run against a plain sum over its images and regions."""
     member = expand_table("4a", "laptop", 1, "byol_detection").members[0]
     spec = member.evaluation
-    assert isinstance(spec, Detection)
+    assert isinstance(spec, DetectionSpec)
     figure = read_network_costs().scenes["detection"]["resnet_tiny_x1"]
     maps = figure.multiply_adds[f"{3 * spec.test_edge // 4}x{spec.test_edge}"]
     edges = [spec.edges[0] + (spec.edges[1] - spec.edges[0]) * (i + 0.5) / 10_000 for i in range(10_000)]

@@ -13,14 +13,14 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 
 from harness.config.expand import expand_table
 from harness.evaluation.logistic_regression import pca
-from harness.evaluation.logistic_regression.solver import fit_path
+from harness.evaluation.logistic_regression.solver import fit_regularisation_path
 from harness.models.norm import set_views_per_batch
 from harness.models.resnet import Convolution, ResNet, enable_recomputation
 from harness.planning.cost_model import read_network_costs
 from harness.planning.memory_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes
 from harness.specs.datasets import DATASETS
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.state import build_state
@@ -30,9 +30,9 @@ BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").members[0].subject
 LARGE = pytest.mark.calibrate
 
 
-def declared(encoder: str, width: int, size: int, images: int, **changes: Any) -> Pretrain:
+def declared(encoder: str, width: int, size: int, images: int, **changes: Any) -> PretrainSpec:
     """Return BYOL's recipe with another encoder, image size and batch size."""
-    assert isinstance(BYOL, Pretrain)
+    assert isinstance(BYOL, PretrainSpec)
     return replace(
         BYOL,
         model=replace(BYOL.model, encoder=encoder, width=width),
@@ -49,7 +49,7 @@ def new_tracker() -> Any:
     return MemTracker()
 
 
-def counted(spec: Pretrain, recomputes: bool = False) -> float:
+def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     """Return the peak memory of an update in bytes, counted by torch on tensors without data."""
     from bench.step_cost import fake_state  # noqa: PLC0415  # takes seconds to import
 
@@ -112,7 +112,7 @@ def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
 
     (member,) = expand_table("5b", "imagenet", seeds=1, cell="byol").members
-    assert isinstance(member.evaluation, Linear)
+    assert isinstance(member.evaluation, LinearSpec)
     images, tracker, network = 32, new_tracker(), ResNet(encoder, width, "batch").eval()
     shapes_alone = FakeTensorMode()
     leave_shapes(network, shapes_alone)
@@ -138,13 +138,15 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     member = next(one for one in expand_table("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
     needed = peak_gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
-    monkeypatch.setattr(pca, "ROWS", pca.ROWS // 20)
+    monkeypatch.setattr(pca, "CHUNK_ROWS", pca.CHUNK_ROWS // 20)
     torch.manual_seed(0)
     features, tracker = torch.randn(images, width), new_tracker()
     tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})
     tracker.track_external(features)
     with tracker:
-        list(fit_path(features, torch.arange(images) % classes, classes, (1e5, 1.0, 1e-2), iterations=12))
+        list(
+            fit_regularisation_path(features, torch.arange(images) % classes, classes, (1e5, 1.0, 1e-2), iterations=12)
+        )
     found = 20**2 * float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
     found += 4 * encoder.parameters
     assert found <= needed, (found, needed)
@@ -153,7 +155,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
 
 def test_gpus_share_the_images_but_not_the_networks() -> None:
     """Check that each GPU needs memory for all networks, but only for its part of the images."""
-    assert isinstance(BYOL, Pretrain)
+    assert isinstance(BYOL, PretrainSpec)
     one, eight, sixteen = (peak_gpu_bytes(BYOL, {}, workers) for workers in (1, 8, 16))
     assert one - eight == pytest.approx(7 * (eight - sixteen) * 2)
     assert eight < 60e9 < one

@@ -14,15 +14,15 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.from_dict import from_dict
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
 from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import make_plan
 from harness.planning.throughput import device_seconds, measured_speeds
-from harness.specs.costs import Form
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
+from harness.specs.costs import WorkloadShape
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -46,7 +46,7 @@ def test_speed_is_all_operations_divided_by_all_device_time(
     write(first.subject, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
     write(second.subject, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
     found = measured_speeds(runs, a100)
-    assert list(found) == [Form("pretrain", "resnet_tiny_x1", 16)]
+    assert list(found) == [WorkloadShape("pretrain", "resnet_tiny_x1", 16)]
     assert found["pretrain", "resnet_tiny_x1", 16].runs == 2
     assert found["pretrain", "resnet_tiny_x1", 16].tflops == pytest.approx(sum(flops) / 32 / 1e12, rel=1e-12)
     write_spec(runs, first.subject)
@@ -62,7 +62,7 @@ def test_the_time_for_compiling_is_not_extrapolated(
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
     subject = two_cells.members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
     assert estimate_cost(subject, {}, MachineSpeeds(a100, measured_speeds(runs, a100))).device_hours == pytest.approx(
         2 / 3600
@@ -74,7 +74,7 @@ def test_other_seeds_are_planned_at_the_measured_time(
 ) -> None:
     """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
     subject = two_cells.members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"worker_s": 7200.0}, **ON_A100)
     scale = MachineSpeeds(a100, measured_speeds(runs, a100))
     assert estimate_cost(replace(subject, seed=1), {}, scale).device_hours == pytest.approx(2, rel=1e-12)
@@ -94,7 +94,7 @@ def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: 
     """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
     first, second, third = two_cells.members
     subject = first.subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
     write(second.subject, "done", cost={}, **ON_A100)
     odd = replace(subject, model=replace(subject.model, width=9))
@@ -104,7 +104,7 @@ def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: 
     damaged.parent.mkdir()
     damaged.write_text("{")
     assert measured_speeds(runs, a100) == {}
-    assert set(measured_speeds(runs, find_machine("h200", "here"))) == {Form("pretrain", "resnet_tiny_x1", 16)}
+    assert set(measured_speeds(runs, find_machine("h200", "here"))) == {WorkloadShape("pretrain", "resnet_tiny_x1", 16)}
 
 
 def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: ExpandedTable) -> None:
@@ -129,13 +129,13 @@ def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: Exp
 @settings(max_examples=20, deadline=None)
 @given(seconds=st.lists(st.floats(0.1, 1e6), min_size=1, max_size=6))
 def test_planned_hours_of_measured_runs_add_up(
-    tmp_path_factory: pytest.TempPathFactory, tiny: tuple[Pretrain, Linear], seconds: list[float]
+    tmp_path_factory: pytest.TempPathFactory, tiny: tuple[PretrainSpec, LinearSpec], seconds: list[float]
 ) -> None:
     """Check that the planned hours of measured runs add up to the hours they really took."""
     runs, machine = RunsFolder(tmp_path_factory.mktemp("runs")), find_machine("a100", "here")
     specs = [replace(tiny[0], seed=seed) for seed in range(len(seconds))]
     for spec, one in zip(specs, seconds, strict=True):
-        facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": plain(spec), "commit": ""}
+        facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": to_json_value(spec), "commit": ""}
         runs.write(from_dict(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
     scale = MachineSpeeds(machine, measured_speeds(runs, machine))
     planned = sum(estimate_cost(spec, {}, scale).device_hours for spec in specs)
@@ -143,13 +143,13 @@ def test_planned_hours_of_measured_runs_add_up(
 
 
 def test_executed_runs_are_planned_at_the_time_they_took(
-    runs: RunsFolder, place: RunContext, tiny: tuple[Pretrain, Linear]
+    runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
 ) -> None:
     """Check that the plan reads the records of executed runs: it predicts the time that these runs took."""
     subject, evaluation = tiny
     took = {}
     for spec in (subject, evaluation):
-        spent = execute(write_spec(runs, spec), place).cost
+        spent = execute_run(write_spec(runs, spec), place).cost
         took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.pretrains else 0)
     cpu = find_machine("cpu", "here")
     scale = MachineSpeeds(cpu, measured_speeds(runs, cpu))
@@ -177,7 +177,7 @@ def test_all_rehearsed_runs_of_a_form_count(
         rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
     (speed,) = measured_speeds(runs, a100).values()
     flops = sum(
-        spec.work(read_network_costs(), {}).flops / spec.updates for spec in subjects if isinstance(spec, Pretrain)
+        spec.work(read_network_costs(), {}).flops / spec.updates for spec in subjects if isinstance(spec, PretrainSpec)
     )
     assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
 

@@ -16,8 +16,8 @@ from harness.planning.cost_model import MachineSpeeds, RunCost
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.wall_time import SYNC_OVERHEAD_IMAGES, GpuAllocation, wall_hours
-from harness.specs.costs import Form
-from harness.specs.linear import Linear
+from harness.specs.costs import WorkloadShape
+from harness.specs.linear import LinearSpec
 from harness.tracking.runs_folder import RunsFolder
 
 pytest.importorskip("ray.tune")
@@ -32,20 +32,20 @@ CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").members[0].evaluati
 
 def pretraining(key: str, hours: float) -> PlannedRun:
     """Return a run without dependencies."""
-    cost = RunCost(Form("pretrain", "resnet50_x1", 224), 0.0, hours, 0)
+    cost = RunCost(WorkloadShape("pretrain", "resnet50_x1", 224), 0.0, hours, 0)
     return PlannedRun(key, MEMBER.subject, "missing", (), 0, cost)
 
 
 def evaluation(key: str, subject: str, hours: float) -> PlannedRun:
     """Return an evaluation of `subject` that cannot be trained together with other evaluations."""
-    spec: Linear = replace(MEMBER.evaluation, subject=subject, seed=int.from_bytes(key.encode()))
-    return PlannedRun(key, spec, "missing", (), 0, RunCost(Form("linear", "resnet50_x1", 224), 0.0, hours, 0))
+    spec: LinearSpec = replace(MEMBER.evaluation, subject=subject, seed=int.from_bytes(key.encode()))
+    return PlannedRun(key, spec, "missing", (), 0, RunCost(WorkloadShape("linear", "resnet50_x1", 224), 0.0, hours, 0))
 
 
 def choice(key: str, candidates: tuple[str, ...], hours: float) -> PlannedRun:
     """Return a run that selects the best of `candidates`, and therefore starts after them."""
     spec = replace(CHOICE, candidates=candidates)
-    return PlannedRun(key, spec, "missing", (), 0, RunCost(Form("choice", "resnet50_x1", 224), 0.0, hours, 0))
+    return PlannedRun(key, spec, "missing", (), 0, RunCost(WorkloadShape("choice", "resnet50_x1", 224), 0.0, hours, 0))
 
 
 @st.composite

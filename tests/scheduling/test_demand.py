@@ -21,9 +21,9 @@ from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.site import Site, read_site
 from harness.scheduling.demand import RehearsedRuns, ResourceDemand, resource_demands, summarize_demands
-from harness.specs.costs import Form
-from harness.specs.evaluation_data import FrozenData
-from harness.specs.logistic import Logistic, Strengths
+from harness.specs.costs import WorkloadShape
+from harness.specs.evaluation_data import CentreCropData
+from harness.specs.logistic import LogisticSpec, RegularisationRange
 
 WHOLE = ResourceDemand(workers=1, cpus=8, gpu=1.0)
 QUARTER = ResourceDemand(workers=1, cpus=2, gpu=0.25)
@@ -156,7 +156,7 @@ def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: s
 
 def frozen(encoder: str) -> PlannedRun:
     """Return a planned logistic regression on an encoder's features of 224-pixel images."""
-    data = FrozenData(
+    data = CentreCropData(
         dataset="food101",
         train="train",
         select="valid",
@@ -167,15 +167,15 @@ def frozen(encoder: str) -> PlannedRun:
         store="original",
         stand_in=False,
     )
-    spec = Logistic(
+    spec = LogisticSpec(
         kind="logistic",
         evaluation="transfer",
         evaluation_version=1,
         subject="",
         data=data,
-        strengths=Strengths(count=45, low=1e-6, high=1e5),
+        strengths=RegularisationRange(count=45, low=1e-6, high=1e5),
     )
-    return PlannedRun(encoder, spec, "missing", (), 0, RunCost(Form("logistic", encoder, 224), 1e15, 1.0, 0))
+    return PlannedRun(encoder, spec, "missing", (), 0, RunCost(WorkloadShape("logistic", encoder, 224), 1e15, 1.0, 0))
 
 
 def test_evaluations_of_a_frozen_encoder_share_a_gpu(planned: Callable[..., Plan]) -> None:

@@ -18,7 +18,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.planning.plan import Plan, subject_of
+from harness.planning.plan import Plan, subject_key
 from harness.planning.site import Site
 from harness.tracking.lease import read_lease
 from harness.tracking.runs_folder import RunsFolder, last_attempt_folder
@@ -145,7 +145,7 @@ def test_runs_that_always_fail(
     killer.over.set()
 
     assert {run.key for run in outcome.failed} == {poison.key, raising.key}
-    assert {subject_of(run.spec) for run in outcome.skipped} == {poison.key, raising.key}
+    assert {subject_key(run.spec) for run in outcome.skipped} == {poison.key, raising.key}
     (untrained,) = (run for run in plan.runs if run not in (*outcome.failed, *outcome.skipped))
     states = {key: (record and record.state) for key in runs.keys() for record in [runs.read(key)]}  # noqa: SIM118
     assert states == {untrained.key: "done", poison.key: "failed", raising.key: "failed"}

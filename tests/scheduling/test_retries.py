@@ -14,8 +14,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -29,7 +29,7 @@ from harness.scheduling.failures import PlacementError, UnsuitableNodeError, Wor
 from harness.scheduling.retries import FailureCallback, RetryCounter
 from tests.scheduling.test_failures import OWN, raised
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 Write = Callable[..., Record]
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.planning.plan import Plan, PlannedRun, RunStatus, subject_of
+from harness.planning.plan import Plan, PlannedRun, RunStatus, subject_key
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
@@ -93,7 +93,7 @@ def test_evaluations_wait_for_their_subjects(tune: Tune) -> None:
     done = set(tune.frontier._finished)
     while tune.ask() != Searcher.FINISHED:
         for run in tune.started:
-            subject = subject_of(run.spec)
+            subject = subject_key(run.spec)
             assert subject is None or subject in done
         if tune.ask() is None:  # no run can start before another one ends, so the oldest is ended
             oldest = next(run for run in tune.started if run.key not in done)
@@ -112,7 +112,7 @@ def test_ready_evaluations_do_not_wait_for_other_pretrainings(tune: Tune) -> Non
     assert [first.kind, second.kind, untrained.kind] == ["pretrain", "pretrain", "linear"]
     assert tune.ask() is None
     tune.end(first, "done")
-    assert subject_of(tune.ask().spec) == first.key
+    assert subject_key(tune.ask().spec) == first.key
 
 
 def test_evaluations_of_a_failed_run_are_skipped(tune: Tune) -> None:
@@ -121,12 +121,12 @@ def test_evaluations_of_a_failed_run_are_skipped(tune: Tune) -> None:
     tune.end(first, None)
     tune.end(second, "done")
     evaluation = tune.ask()
-    assert subject_of(evaluation.spec) == second.key
+    assert subject_key(evaluation.spec) == second.key
     tune.end(evaluation, "done")
     tune.end(untrained, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.frontier.failed == [first]
-    assert [subject_of(run.spec) for run in tune.frontier.skipped] == [first.key]
+    assert [subject_key(run.spec) for run in tune.frontier.skipped] == [first.key]
 
 
 def test_evaluations_of_a_diverged_run_are_dropped(tune: Tune) -> None:
@@ -232,12 +232,12 @@ def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.Mo
     tune.end(theirs, scheduler.RUNNING_ELSEWHERE)
     tune.on_disk[theirs.key] = "running"
     while isinstance(ours := tune.ask(), PlannedRun):
-        assert subject_of(ours.spec) != theirs.key
+        assert subject_key(ours.spec) != theirs.key
         tune.end(ours, "done")
     assert ours is None, "the other sweep still executes this run"
     tune.on_disk[theirs.key] = "done"
     evaluation = tune.ask()
-    assert subject_of(evaluation.spec) == theirs.key
+    assert subject_key(evaluation.spec) == theirs.key
     tune.end(evaluation, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.frontier.failed == []
@@ -258,7 +258,7 @@ def paired(planned: Planning) -> Tune:
     """Return a sweep of Table 7's four evaluations of one encoder: two pairs that can each share a trial."""
     plan = planned(expand_table("7", "laptop", seeds=1))
     subject = next(run.key for run in plan.runs if run.kind == "pretrain")
-    return Tune(replace(plan, runs=tuple(run for run in plan.runs if subject_of(run.spec) == subject)), {subject})
+    return Tune(replace(plan, runs=tuple(run for run in plan.runs if subject_key(run.spec) == subject)), {subject})
 
 
 def test_companions_form_one_trial(paired: Tune) -> None:
@@ -305,13 +305,13 @@ def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, mon
     for run in others:
         tune.end(run, "done")
     while isinstance(run := tune.ask(), PlannedRun):
-        assert subject_of(run.spec) != first.key
+        assert subject_key(run.spec) != first.key
         tune.end(run, "done")
     assert run is None, "the lease has not expired yet"
     tune.on_disk[first.key] = "interrupted"
     assert tune.ask() == first
     tune.end_attempt(first, "done")
-    assert subject_of(tune.ask().spec) == first.key
+    assert subject_key(tune.ask().spec) == first.key
     assert (tune.frontier.failed, tune.tries.given_up) == ([], [])
 
 

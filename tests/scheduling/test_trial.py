@@ -23,8 +23,8 @@ from harness.scheduling.failures import PlacementError, UnsuitableNodeError, Wor
 from harness.scheduling.nodes import exclude_node
 from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED, trial_resources
 from harness.scheduling.versions import package_versions
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import RunBusyError, TakenOverError
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -76,7 +76,7 @@ def test_a_trial_uses_the_device_of_its_demand(
 
     monkeypatch.setattr(torch.cuda, "is_available", lambda: cuda)
     monkeypatch.setattr(torch.cuda, "empty_cache", lambda: emptied.append(len(places)))
-    monkeypatch.setattr(trial, "execute", execute)
+    monkeypatch.setattr(trial, "execute_run", execute)
     monkeypatch.setattr(trial.tune, "report", reported.append)
     place = RunContext(runs="r", data="d", commit="c")
     for _ in range(3):
@@ -143,7 +143,7 @@ DEAD = WorkerHealthCheckFailedError("gone", ActorDiedError())
 def test_how_errors_of_ranks_are_interpreted(
     reported: list[dict[str, str]],
     runs: RunsFolder,
-    tiny: tuple[Pretrain, Linear],
+    tiny: tuple[PretrainSpec, LinearSpec],
     write: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
     ends: TrainingFailedError,
@@ -168,7 +168,7 @@ def test_how_errors_of_ranks_are_interpreted(
 def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Check that no run starts on a node that will be shut down, has other versions, or lacks the shared folders."""
     monkeypatch.setattr(trial, "current_node_id", lambda: "a1")
-    monkeypatch.setattr(trial, "execute", lambda *_: pytest.fail("the run started"))
+    monkeypatch.setattr(trial, "execute_run", lambda *_: pytest.fail("the run started"))
     place = RunContext(runs="r", data=".", commit="c", stop=str(tmp_path / "stop"), versions=package_versions())
     unsuitable = {
         r"has torch .* instead of 0\.0\.1; install the same": replace(place, versions={"torch": "0.0.1"}),

@@ -13,12 +13,12 @@ from safetensors.torch import load_file
 from harness.config.expanded_table import ExpandedTable
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.specs.datasets import DATASETS
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
@@ -32,7 +32,7 @@ WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distrib
 
 
 @pytest.fixture
-def photos(tiny: tuple[Pretrain, Linear], data: Path) -> Pretrain:
+def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
     """Return a BYOL pretraining on photographs with about ten updates."""
     prepare_dataset(PHOTOS, data, lambda _: None)
     facts = DATASETS[PHOTOS]
@@ -50,7 +50,7 @@ def photos(tiny: tuple[Pretrain, Linear], data: Path) -> Pretrain:
 @pytest.mark.ffcv
 @pytest.mark.timeout(600)
 def test_two_workers_make_the_same_updates_as_one(
-    photos: Pretrain,
+    photos: PretrainSpec,
     two_cells: ExpandedTable,
     planned: Callable[..., Plan],
     runs: RunsFolder,
@@ -69,7 +69,7 @@ def test_two_workers_make_the_same_updates_as_one(
 
     alone = RunsFolder(tmp_path / "alone")
     write_spec(alone, photos)
-    execute(key, RunContext(runs=str(alone.path), data=str(data), commit="test"))
+    execute_run(key, RunContext(runs=str(alone.path), data=str(data), commit="test"))
     worlds = [record.environment["world"] for one in (runs, alone) if (record := one.read(key))]
     assert worlds == [2, 1]
     assert len(losses(alone, key)) >= 10

@@ -49,7 +49,7 @@ from harness.data.raw_files.images import ALLOWED_FORMATS, encode_image
 from harness.data.readers import imagenet
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.splits import read_image_list
-from harness.specs.datasets import STAND_IN
+from harness.specs.datasets import STAND_IN_SUFFIX
 from harness.tracking.results_file import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 
@@ -192,7 +192,7 @@ def stand_in(name: str, folder: Path) -> None:
     find_reader(name).write_stand_in(folder, dataset_facts(name))
 
 
-SETS = [f"{name}{STAND_IN}" for name in READERS]
+SETS = [f"{name}{STAND_IN_SUFFIX}" for name in READERS]
 RESULTS = ("forged.json", "results.json", "results.json.gz")
 ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors", "simclr_tiny.ckpt-3.index")
 # For each kind of file: a function that writes valid files into a folder, a function that reads these files, and the

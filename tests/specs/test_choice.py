@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.config.expand import expand_table
 from harness.config.table_file import table_ids
-from harness.specs.choice import Choice
+from harness.specs.choice import ChoiceSpec
 
 
 def test_shared_candidates_are_always_compared_with_the_same_others() -> None:
@@ -15,7 +15,7 @@ def test_shared_candidates_are_always_compared_with_the_same_others() -> None:
     compared: dict[str, set[tuple[str, ...]]] = {}
     for table in table_ids():
         for member in expand_table(table, "laptop", seeds=1).members:
-            if isinstance(member.evaluation, Choice):
+            if isinstance(member.evaluation, ChoiceSpec):
                 for key in member.evaluation.candidates:
                     compared.setdefault(key, set()).add(member.evaluation.candidates)
     assert compared

@@ -15,24 +15,24 @@ from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import draw_view_params
 from harness.data.readers.digits import read_digits
-from harness.specs.pretraining import Pretrain
-from harness.specs.views import SMALLEST_BLURRED
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.views import MIN_BLURRED_SIZE_PX
 
 IMAGES = 64
 
 
-def of_table_17(dataset: str, image_size: int) -> dict[str, Pretrain]:
+def of_table_17(dataset: str, image_size: int) -> dict[str, PretrainSpec]:
     """Return the BYOL runs of Table 17 by cell, with the given dataset and image size."""
     found = {}
     for member in expand_table("17", "laptop", 1).members:
         if member.cell.startswith("byol"):
-            assert isinstance(member.subject, Pretrain)
+            assert isinstance(member.subject, PretrainSpec)
             data = replace(member.subject.data, dataset=dataset, image_size=image_size)
             found[member.cell] = replace(member.subject, data=data)
     return found
 
 
-def views_of(spec: Pretrain, pixels: torch.Tensor) -> torch.Tensor:
+def views_of(spec: PretrainSpec, pixels: torch.Tensor) -> torch.Tensor:
     """Return both augmented views of each image, as a run sees them in its first epoch."""
     size, index, (height, width) = spec.data.image_size, np.arange(len(pixels)), pixels.shape[1:3]
     made = []
@@ -67,7 +67,7 @@ def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, cond
 
 def test_the_smallest_size_that_is_blurred() -> None:
     """Check the smallest size of images that are blurred: the first size at which the kernel exceeds one pixel."""
-    assert [size for size in range(1, 300) if blur_taps(size) > 1] == list(range(SMALLEST_BLURRED, 300))
+    assert [size for size in range(1, 300) if blur_taps(size) > 1] == list(range(MIN_BLURRED_SIZE_PX, 300))
 
 
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:

@@ -17,17 +17,17 @@ from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
 from harness.config.table_file import table_ids
 from harness.core.from_dict import from_dict
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Objective, Pretrain
-from harness.specs.run_key import canonical_json, plain, run_key
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
+from harness.specs.run_key import canonical_json, run_key, to_json_value
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "keys"
 
 
-def _byol() -> Pretrain:
+def _byol() -> PretrainSpec:
     subject = expand_table("5b", "imagenet", 1, "byol").members[0].subject
-    assert isinstance(subject, Pretrain)
+    assert isinstance(subject, PretrainSpec)
     return subject
 
 
@@ -108,8 +108,8 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
     plain_one, changed = (
         expand_table("7", "imagenet", 1, cell).members[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
     )
-    assert isinstance(plain_one, Linear)
-    assert isinstance(changed, Linear)
+    assert isinstance(plain_one, LinearSpec)
+    assert isinstance(changed, LinearSpec)
     view = changed.data.view
     assert view is not None
 
@@ -133,7 +133,7 @@ def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int,
 def test_every_field_affects_the_key(cell: str) -> None:
     """Check that every setting affects the run key: otherwise two different runs would count as one."""
     spec = expand_table("5b", "imagenet", 1, cell).members[0].subject
-    raw = plain(spec)
+    raw = to_json_value(spec)
     seen = {run_key(spec)}
     for *parents, last in (leaf for leaf in _leaves(raw) if leaf[-1] not in ("kind", "name", "norm", "temperature")):
         changed = json.loads(json.dumps(raw))
@@ -144,7 +144,7 @@ def test_every_field_affects_the_key(cell: str) -> None:
         others = {"split": "train", "target": "online", "precision": "tf32"}
         new: Any = others.get(str(last), f"{old}x") if isinstance(old, str) else not old
         inner[last] = new if isinstance(old, bool | str) else old + 1
-        key = run_key(from_dict(Pretrain, changed))
+        key = run_key(from_dict(PretrainSpec, changed))
         assert key not in seen, f"{[*parents, last]} does not change the key"
         seen.add(key)
 
@@ -160,7 +160,7 @@ def test_the_order_of_keys_has_no_effect(random: Any) -> None:
             return dict(items)
         return value
 
-    assert run_key(from_dict(Pretrain, shuffled(plain(BYOL)))) == run_key(BYOL)
+    assert run_key(from_dict(PretrainSpec, shuffled(to_json_value(BYOL)))) == run_key(BYOL)
 
 
 def test_the_canonical_form_does_not_change_again() -> None:
@@ -189,10 +189,10 @@ class Newer:
 
 def test_a_new_field_at_its_neutral_value_has_no_effect() -> None:
     """Check that a new setting changes no existing run key as long as the setting has its neutral value."""
-    assert plain(Newer(epochs=3)) == plain(Older(epochs=3)) == {"epochs": 3}
-    assert plain(Newer(epochs=3, trick=True)) == {"epochs": 3, "trick": True}
+    assert to_json_value(Newer(epochs=3)) == to_json_value(Older(epochs=3)) == {"epochs": 3}
+    assert to_json_value(Newer(epochs=3, trick=True)) == {"epochs": 3, "trick": True}
     for value in (Newer(epochs=3), Newer(epochs=3, trick=True)):
-        assert from_dict(Newer, plain(value)) == value
+        assert from_dict(Newer, to_json_value(value)) == value
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), float("-inf")])
@@ -202,11 +202,11 @@ def test_nan_and_infinity_are_refused(value: float) -> None:
         run_key(replace(BYOL, optimizer=replace(BYOL.optimizer, base_lr=value)))
 
 
-@pytest.mark.parametrize("value", [{1, 2}, [1, 2], Path("x"), b"x", {1: 2}, Objective])
+@pytest.mark.parametrize("value", [{1, 2}, [1, 2], Path("x"), b"x", {1: 2}, ObjectiveSpec])
 def test_other_types_are_refused(value: Any) -> None:
     """Check that settings of unsupported types are refused, since their text may change with a library's version."""
     with pytest.raises(TypeError, match="canonical form"):
-        plain({"value": value})
+        to_json_value({"value": value})
 
 
 def test_the_profile_affects_the_key(edit: Callable[[str, str, str], None]) -> None:

@@ -17,7 +17,7 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.store import TrackedRun
@@ -68,7 +68,7 @@ class GeneratedResults:
                 for key in (member.subject_key, member.evaluation_key):
                     if run_state != "pending":
                         self._stored[key] = TrackedRun(key, f"run-{key}", run_state, "", results)
-                if isinstance(member.subject, Pretrain):
+                if isinstance(member.subject, PretrainSpec):
                     self._curves[member.subject_key] = list(
                         _points(member.subject, member.cell, member.seed, run_state)
                     )
@@ -87,7 +87,7 @@ class GeneratedResults:
         return None
 
 
-def reported_steps(spec: Pretrain) -> list[int]:
+def reported_steps(spec: PretrainSpec) -> list[int]:
     """Return the updates at which a generated run reports; the last one is the run's last update."""
     images = DATASETS[spec.data.dataset].images(spec.data.split)
     total = spec.schedule.epochs * images // spec.schedule.update_batch
@@ -99,7 +99,7 @@ def generated_curve_value(cell: str, name: str, seed: int, report: int) -> float
     return 2 + math.sin(len(cell) + ord(name[0]) + report / 3) + 0.1 * seed
 
 
-def _points(spec: Pretrain, cell: str, seed: int, run_state: str) -> Iterable[MetricPoint]:
+def _points(spec: PretrainSpec, cell: str, seed: int, run_state: str) -> Iterable[MetricPoint]:
     reached = {"done": POINTS_PER_CURVE, "diverged": POINTS_PER_CURVE // 2, "running": POINTS_PER_CURVE // 2}.get(
         run_state, 0
     )

@@ -18,8 +18,8 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
-from harness.specs.run_key import plain
-from harness.specs.untrained import RandomEncoder
+from harness.specs.run_key import to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record, RunState
 from harness.tracking.store import TrackedRun
@@ -111,7 +111,7 @@ def _add_cell_records(results: InMemoryResults, member: CellReplicate, layout: T
     fate = "done" if place == 0 else rule.choice(RANDOM_STATES)
     if member.seed == 0 and 0 < place <= len(FIXED_STATES):
         fate = FIXED_STATES[place - 1]
-    untrained = isinstance(member.subject, RandomEncoder)
+    untrained = isinstance(member.subject, UntrainedEncoderSpec)
     if member.subject_key in results.records:
         fate = results.records[member.subject_key].state
     elif fate is not None and not untrained:
@@ -133,7 +133,7 @@ def _record(key: str, spec: Any, state: RunState, results: dict[str, float], fla
         key=key,
         kind=spec.kind,
         state=state,
-        spec=plain(spec),
+        spec=to_json_value(spec),
         commit="0123456789abcdef0123456789abcdef01234567",
         environment={"device": "NVIDIA A100-SXM4-80GB", "world": 8, "threads": 12},
         started_unix_s=0.0,

@@ -13,7 +13,7 @@ from sklearn.linear_model import LogisticRegression
 from torch import Tensor
 
 from harness.data.storage.targets import DIFFICULT, PRESENT
-from harness.evaluation.logistic_regression.solver import Fit, check, loss_of
+from harness.evaluation.logistic_regression.solver import LogisticFit, check_inputs, cross_entropy_loss
 
 Rows = tuple[NDArray[np.float64], NDArray[np.float64], int]  # weights, biases, iterations
 
@@ -26,17 +26,19 @@ def fit_path_sklearn(
     *,
     tolerance: float = 1e-5,
     iterations: int = 1000,
-) -> Iterator[Fit]:
+) -> Iterator[LogisticFit]:
     """Solve the same problems as `fit_path`, but stop as soon as the gradient is small.
 
     With weak regularisation, the gradient can be small although the objective is still far above its minimum.
     """
-    check(features, labels, classes, strengths)
+    check_inputs(features, labels, classes, strengths)
     return (_fit_one(features, labels, classes, strength, tolerance, iterations) for strength in strengths)
 
 
-def _fit_one(features: Tensor, labels: Tensor, classes: int, strength: float, tolerance: float, iterations: int) -> Fit:
-    loss = loss_of(labels, classes)
+def _fit_one(
+    features: Tensor, labels: Tensor, classes: int, strength: float, tolerance: float, iterations: int
+) -> LogisticFit:
+    loss = cross_entropy_loss(labels, classes)
     inputs, targets = features.double().cpu().numpy(), labels.cpu().numpy()
     model = LogisticRegression(C=1 / strength, tol=tolerance, max_iter=iterations)
     if labels.ndim == 2:
@@ -49,7 +51,7 @@ def _fit_one(features: Tensor, labels: Tensor, classes: int, strength: float, to
     bias = loss.limits.clone()
     weight[loss.minimum], bias[loss.minimum] = found
     objective = value + strength / 2 * float(weight.square().sum())
-    return Fit(strength, weight, bias, objective, rows[2], rows[2] < iterations)
+    return LogisticFit(strength, weight, bias, objective, rows[2], rows[2] < iterations)
 
 
 def _of_classes(model: LogisticRegression, inputs: NDArray[np.float64], labels: NDArray[np.int64]) -> Rows:
@@ -83,5 +85,7 @@ def _of_flags(model: LogisticRegression, inputs: NDArray[np.float64], flags: NDA
 
 def _fit(model: LogisticRegression, inputs: NDArray[np.float64], targets: NDArray[np.generic]) -> None:
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", ConvergenceWarning)  # the returned `Fit` says whether the solver converged
+        warnings.simplefilter(
+            "ignore", ConvergenceWarning
+        )  # the returned `LogisticFit` says whether the solver converged
         model.fit(inputs, targets)

@@ -13,9 +13,9 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.processes import pid_namespace_id
-from harness.specs.imported import Imported
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt
@@ -25,7 +25,7 @@ from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 def test_unreadable_runs_of_other_users_are_left_alone(
@@ -76,7 +76,9 @@ def test_features_are_deleted_after_the_last_evaluation(
     runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that cached features are deleted once no evaluation needs them, while the encoder stays."""
-    imported = Imported(kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0" * 64)
+    imported = ImportedEncoderSpec(
+        kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0" * 64
+    )
     keys = [write(tiny[0], "done").key, write(imported, "done").key]
     folders = [runs.attempt_folder(key) / FEATURES_FOLDER for key in keys]
     for folder in folders:

@@ -13,10 +13,10 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.planning.plan import read_status
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt
@@ -27,7 +27,7 @@ from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.tracking.sync import sync_runs
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 def test_retiring_an_encoder_retires_its_evaluations(
@@ -73,13 +73,13 @@ def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, 
     """Check that a retired run starts from scratch, with its old files kept and its old metrics replaced."""
     store = MemoryStore()
     key = write_spec(runs, tiny[0])
-    first = execute(key, place)
+    first = execute_run(key, place)
     (runs.attempt_folder(key) / FEATURES_FOLDER).mkdir()
     sync_runs(runs, store, [key])
     retire_run(runs, key, "try again")
     sync_runs(runs, store, [key])
     assert store.runs[key].state == "retired"
-    again = execute(key, place)
+    again = execute_run(key, place)
     assert again.started_unix_s > first.started_unix_s
     assert again.results == first.results
     aside = runs.run_folder(key) / "attempt-1"

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 from harness.training import batches
 from harness.training.batches import BatchFeed, TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
@@ -26,7 +26,7 @@ CPU = torch.device("cpu")
 def fed(digits: Dataset, precision: str, views: int, first: int = 0) -> TrainingBatch:
     """Return the batch of an update, whose two halves have separate batch-norm statistics."""
     spec = pretrain(BYOL, update=16, statistics=8, precision=precision)
-    two: tuple[View, ...] = (spec.data.views.first, replace(spec.data.views.second, solarize=0.9))
+    two: tuple[ViewSpec, ...] = (spec.data.views.first, replace(spec.data.views.second, solarize=0.9))
     feed = ViewFeed(spec, two[:views], digits, Ranks.join(16, 8))
     batch = next(feed.batches(first, first + 1))
     assert np.array_equal(np.sort(batch.images), np.sort(feed.expected_images(first)))

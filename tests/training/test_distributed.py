@@ -10,7 +10,7 @@ import torch
 import torch.multiprocessing
 
 from harness.methods.own_method import OwnMethod
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training import collapse_diagnostics
 from harness.training.batch_plan import BatchPlanError
 from harness.training.distributed import Ranks
@@ -43,7 +43,7 @@ CASES = {
 }
 
 
-def train(spec: Pretrain, updates: int) -> dict[str, Any]:
+def train(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute updates on this rank; return losses, diagnostics, and the networks as in a checkpoint."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, IMAGES)
@@ -75,7 +75,7 @@ LABELLED = {
 }
 
 
-def train_on_labels(spec: Pretrain, updates: int) -> dict[str, Any]:
+def train_on_labels(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute supervised updates on this rank; return losses, and the network as in a checkpoint."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     state, plan = build_supervised(spec, CLASSES, torch.device("cpu"), ranks), Plan(spec, IMAGES)

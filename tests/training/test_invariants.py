@@ -10,7 +10,7 @@ import pytest
 import torch
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch
 from harness.training.distributed import Ranks
@@ -25,7 +25,7 @@ CPU = torch.device("cpu")
 COLLAPSING: dict[str, Any] = {**STOPPED, "target": "online", "predictor": False}
 
 
-def begun(objective: dict[str, Any]) -> tuple[State, Pretrain, torch.Tensor, Ranks]:
+def begun(objective: dict[str, Any]) -> tuple[State, PretrainSpec, torch.Tensor, Ranks]:
     """Return a pretraining after one update, with the update's loss."""
     spec, ranks = pretrain(objective), Ranks.join(8, 8)
     state = build_state(spec, CPU, ranks)
@@ -33,7 +33,7 @@ def begun(objective: dict[str, Any]) -> tuple[State, Pretrain, torch.Tensor, Ran
     return state, spec, loss, ranks
 
 
-def look(state: State | SupervisedState, spec: Pretrain, loss: torch.Tensor, ranks: Ranks) -> None:
+def look(state: State | SupervisedState, spec: PretrainSpec, loss: torch.Tensor, ranks: Ranks) -> None:
     """Check the invariants after an update with the expected images, so only networks or loss can violate them."""
     check_state(state, spec, ranks)
     first = FirstUpdatesCheck(lambda _step: np.arange(8), ranks, spec)

@@ -13,7 +13,7 @@ import pytest
 import torch
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training import loop
 from harness.training.batch_plan import BatchPlan
 from harness.training.checkpoint import Checkpoints
@@ -261,7 +261,7 @@ PLAIN = pretrain(BYOL, **SHAPE)
 
 
 def train(
-    spec: Pretrain, digits: Dataset, folder: Path, stop_before: int | None = None, log: Log | None = None
+    spec: PretrainSpec, digits: Dataset, folder: Path, stop_before: int | None = None, log: Log | None = None
 ) -> Pretraining | Supervised:
     """Run a real pretraining to its end, until it is interrupted, or until `log` requests a stop."""
     task = pretraining_task(spec, digits, Ranks.join(32, 16))
@@ -286,7 +286,7 @@ def train(
 @pytest.fixture(scope="module")
 def undisturbed(
     digits: Dataset, tmp_path_factory: pytest.TempPathFactory
-) -> Callable[[Pretrain], Pretraining | Supervised]:
+) -> Callable[[PretrainSpec], Pretraining | Supervised]:
     """Return a function that trains each spec without interruption, and only once for all tests."""
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
 
@@ -297,9 +297,9 @@ def undisturbed(
     ids=["byol", "simclr", "supervised"],
 )
 def test_an_interrupted_pretraining_gives_the_same_results(
-    spec: Pretrain,
+    spec: PretrainSpec,
     stops: Sequence[int],
-    undisturbed: Callable[[Pretrain], Pretraining | Supervised],
+    undisturbed: Callable[[PretrainSpec], Pretraining | Supervised],
     digits: Dataset,
     tmp_path: Path,
 ) -> None:
@@ -317,7 +317,7 @@ def test_an_interrupted_pretraining_gives_the_same_results(
     "spec", [PLAIN, pretrain(SIMCLR, **SHAPE), supervised(**SHAPE)], ids=["byol", "simclr", "supervised"]
 )
 def test_a_stopped_pretraining_gives_the_same_results(
-    spec: Pretrain, undisturbed: Callable[[Pretrain], Pretraining | Supervised], digits: Dataset, tmp_path: Path
+    spec: PretrainSpec, undisturbed: Callable[[PretrainSpec], Pretraining | Supervised], digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that a stopped and resumed pretraining ends with the state and results of an undisturbed one."""
     whole = undisturbed(spec)
@@ -329,7 +329,7 @@ def test_a_stopped_pretraining_gives_the_same_results(
 
 
 def test_resumption_from_the_previous_checkpoint(
-    undisturbed: Callable[[Pretrain], Pretraining | Supervised], digits: Dataset, tmp_path: Path
+    undisturbed: Callable[[PretrainSpec], Pretraining | Supervised], digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that a run resumes from the previous checkpoint if the newest is truncated, with the same result."""
     whole = undisturbed(PLAIN)

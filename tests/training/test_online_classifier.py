@@ -8,7 +8,7 @@ import pytest
 import torch
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
 from tests.support.runs.small_pretrainings import BYOL, mechanism, pretrain
@@ -16,7 +16,7 @@ from tests.support.runs.small_pretrainings import BYOL, mechanism, pretrain
 UPDATES = 40
 
 
-def trained(spec: Pretrain, digits: Dataset, probe: bool, updates: int = UPDATES) -> Pretraining:
+def trained(spec: PretrainSpec, digits: Dataset, probe: bool, updates: int = UPDATES) -> Pretraining:
     """Return a pretraining after some updates."""
     batch = spec.schedule.update_batch
     task = Pretraining(spec, digits, Ranks.join(batch, batch), probe)
@@ -28,7 +28,7 @@ def trained(spec: Pretrain, digits: Dataset, probe: bool, updates: int = UPDATES
 
 
 @pytest.mark.parametrize("spec", [pretrain(BYOL, update=64, statistics=64, epochs=10), mechanism("raft", epochs=1)])
-def test_the_classifier_does_not_affect_the_encoder(spec: Pretrain, digits: Dataset) -> None:
+def test_the_classifier_does_not_affect_the_encoder(spec: PretrainSpec, digits: Dataset) -> None:
     """Check that the networks are identical, bit for bit, with and without the online classifier."""
     alone, watched = (trained(spec, digits, probe, 5) for probe in (False, True))
     for a, b in zip(alone.state.parameters(), watched.state.parameters(), strict=True):

@@ -13,7 +13,7 @@ from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.config.table_file import table_ids
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.online_knn import online_images, online_knn
+from harness.evaluation.online_knn import build_online_knn, max_online_images
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
@@ -29,7 +29,7 @@ def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
     """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
     few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates
     ended = []
-    for name, knn in (("alone", None), ("watched", online_knn(SPEC, few, ONE, pytest.fail))):
+    for name, knn in (("alone", None), ("watched", build_online_knn(SPEC, few, ONE, pytest.fail))):
         task = Pretraining(SPEC, few, ONE, online_knn=knn)
         reports = run(task, tmp_path / name).reports
         task.close()
@@ -49,7 +49,7 @@ def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
     manifest = replace(digits.manifest, counts={**digits.manifest.counts, "valid": 0})
     for lacking in (replace(digits, manifest=manifest), replace(digits, facts=replace(digits.facts, record="boxes"))):
         notes: list[str] = []
-        assert online_knn(SPEC, lacking, ONE, notes.append) is None
+        assert build_online_knn(SPEC, lacking, ONE, notes.append) is None
         assert notes == ["no kNN accuracy is reported, because digits lacks class labels or held-out images"]
 
 
@@ -70,7 +70,7 @@ def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     for spec in (one for one in specs if one and one.objective.name != "supervised"):
         work, facts = spec.work(known, {}), DATASETS[spec.data.dataset]
         encoder, forward = known.encoder(work.form)
-        bank, scored = min(facts.images("train"), online_images(spec)), facts.images("valid")
+        bank, scored = min(facts.images("train"), max_online_images(spec)), facts.images("valid")
         assert KNN_MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
 
 
@@ -80,8 +80,8 @@ def test_the_images_of_a_measurement(
 ) -> None:
     """Check that a measurement keeps to its limit, and that all digits are within the limit even for one epoch."""
     if most:
-        monkeypatch.setattr("harness.evaluation.online_knn.online_images", lambda _spec: most)
+        monkeypatch.setattr("harness.evaluation.online_knn.max_online_images", lambda _spec: most)
     encoder, seen = ResNet("resnet_tiny"), []
     encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
-    online_knn(SPEC, digits, ONE, pytest.fail)(encoder)
+    build_online_knn(SPEC, digits, ONE, pytest.fail)(encoder)
     assert sum(seen) == bank + len(digits.positions("valid"))

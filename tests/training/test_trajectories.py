@@ -20,7 +20,7 @@ import torch
 from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.pretraining import pretraining_task
 from tests.support import GOLDEN_FOLDER
@@ -34,26 +34,26 @@ Trajectory = dict[str, list[float] | float]
 
 
 @cache
-def cells() -> dict[tuple[str, str], Pretrain]:
+def cells() -> dict[tuple[str, str], PretrainSpec]:
     """Return each distinct pretraining of the tables in TABLES at the laptop profile with seed 0, by table and cell."""
     found: dict[str, tuple[str, str]] = {}
-    specs: dict[tuple[str, str], Pretrain] = {}
+    specs: dict[tuple[str, str], PretrainSpec] = {}
     for table in TABLES:
         for member in expand_table(table, "laptop", seeds=1).members:
-            if isinstance(member.subject, Pretrain) and member.subject_key not in found:
+            if isinstance(member.subject, PretrainSpec) and member.subject_key not in found:
                 found[member.subject_key] = (table, member.cell)
                 specs[table, member.cell] = _halved(member.subject)
     return specs
 
 
-def _halved(spec: Pretrain) -> Pretrain:
+def _halved(spec: PretrainSpec) -> PretrainSpec:
     """Return the spec in double precision, with half as many images in each update and each batch-norm batch."""
     update, statistics = spec.schedule.update_batch // 2, spec.schedule.statistics_batch // 2
     schedule = replace(spec.schedule, update_batch=update, statistics_batch=statistics)
     return replace(spec, schedule=schedule, precision="float64")
 
 
-def trajectory(spec: Pretrain, dataset: Dataset) -> Trajectory:
+def trajectory(spec: PretrainSpec, dataset: Dataset) -> Trajectory:
     """Return the losses of the first updates and the sum of the absolute parameters after them."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     task = pretraining_task(spec, dataset, ranks)

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.data.augmentation import philox
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 
 Integers = NDArray[np.int64]
 Floats = NDArray[np.float64]
@@ -94,7 +94,7 @@ class ViewParams:
 
 
 def draw_view_params(
-    view: View,
+    view: ViewSpec,
     *,
     seed: int,
     epoch: np.ndarray,
@@ -135,9 +135,9 @@ def draw_view_params(
     )
 
 
-def crop_flip_view(crop_area: tuple[float, float], flip: float) -> View:
+def crop_flip_view(crop_area: tuple[float, float], flip: float) -> ViewSpec:
     """Return the view settings for training classifiers: a random crop and flip, and no other operation."""
-    return View(
+    return ViewSpec(
         crop_area=crop_area,
         flip=flip,
         jitter=0.0,

@@ -27,7 +27,7 @@ from harness.data.readers import (
     voc2012,
 )
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import DATASETS, Facts
+from harness.specs.datasets import DATASETS, DatasetFacts
 
 
 class DatasetReader(Protocol):
@@ -44,10 +44,10 @@ class DatasetReader(Protocol):
     LAYOUT: str
     WHERE: str
 
-    def read(self, source: Path, facts: Facts) -> SourceDataset:
+    def read(self, source: Path, facts: DatasetFacts) -> SourceDataset:
         """Read the dataset from the original files in the folder `source`."""
 
-    def write_stand_in(self, target: Path, facts: Facts) -> None:
+    def write_stand_in(self, target: Path, facts: DatasetFacts) -> None:
         """Write a small generated dataset with the same layout as the real one to the folder `target`."""
 
 

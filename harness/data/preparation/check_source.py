@@ -7,12 +7,12 @@ import numpy as np
 from harness.core.errors import DataError
 from harness.data.storage.manifest import Numbers
 from harness.data.storage.source import SPLITS, SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 NOT_IN_TABLE_10 = ("nyu-depth", "nyu-depth-labelled", "imagenette")  # datasets that are not in the paper's Table 10
 
 
-def check_source(name: str, source: SourceDataset, facts: Facts) -> None:
+def check_source(name: str, source: SourceDataset, facts: DatasetFacts) -> None:
     """Compare a dataset with the properties in specs/datasets.py, before any image is read.
 
     Raises DataError if the files belong to another dataset, are incomplete, or have inconsistent splits or labels.
@@ -50,5 +50,5 @@ def missing_classes(labels: Numbers, classes: int) -> list[int]:
     return np.flatnonzero(np.bincount(labels, minlength=classes) == 0).tolist()
 
 
-def _table_10_note(name: str, facts: Facts) -> str:
+def _table_10_note(name: str, facts: DatasetFacts) -> str:
     return "" if facts.stand_in or name in NOT_IN_TABLE_10 else " (the paper's Table 10)"

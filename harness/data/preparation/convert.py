@@ -16,7 +16,7 @@ from harness.data.storage import targets
 from harness.data.storage.beton import Sample
 from harness.data.storage.manifest import Numbers
 from harness.data.storage.source import SPLITS, SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 # a function that is called with the number of images prepared so far, and the total number
 ProgressCallback = Callable[[int, int], None]
@@ -52,7 +52,7 @@ class ImageConverter:
     """
 
     def __init__(
-        self, name: str, source: SourceDataset, facts: Facts, skip_broken: bool, progress: ProgressCallback
+        self, name: str, source: SourceDataset, facts: DatasetFacts, skip_broken: bool, progress: ProgressCallback
     ) -> None:
         self.source, self.facts, self.skip_broken, self._progress = source, facts, skip_broken, progress
         self.stats = ConversionStats()

@@ -39,7 +39,7 @@ from harness.data.storage.manifest import (
 from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, COMBINED_SPLITS, NAMES_FILE, open_dataset
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import balanced_subset, read_image_list
-from harness.specs.datasets import DATASETS, Facts, find_own
+from harness.specs.datasets import DATASETS, DatasetFacts, register_own_datasets
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
@@ -101,7 +101,7 @@ def prepare_own_dataset(
     source, facts = read_own_images(images, lambda line: report(f"{name}: {line}"))
     facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
     with lock_dataset(name, directory, report) as staging:
-        find_own(directory)
+        register_own_datasets(directory)
         if staging.final.exists() and DATASETS.get(name) != facts:
             problem = f"{staging.final} exists already, and was not prepared from the same images"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")
@@ -194,7 +194,7 @@ def _convert_and_install(
     return manifest
 
 
-def _open_source(name: str, facts: Facts, staging: StagingFolders, folder: Path | None) -> SourceDataset:
+def _open_source(name: str, facts: DatasetFacts, staging: StagingFolders, folder: Path | None) -> SourceDataset:
     """Open a dataset in the form in which its owner distributes it.
 
     For a stand-in, which is a small imitation of a dataset, the files are generated first, and then read like the real

@@ -18,7 +18,7 @@ from harness.data.readers.own import MAX_IMAGES
 from harness.data.storage.dataset_names import dataset_facts, full_dataset_name, is_generated
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.specs.datasets import DATASETS, find_own
+from harness.specs.datasets import DATASETS, register_own_datasets
 
 Say = Callable[[str], None]
 
@@ -50,7 +50,7 @@ class PrepareOptions:
 
 def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: Say) -> int:
     """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
-    find_own(directory)
+    register_own_datasets(directory)
     if dataset is None:
         if options != PrepareOptions():
             raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
@@ -67,7 +67,7 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
         run_with_memory_limit(
             _prepare_with_progress, name, options, directory, say, limit_bytes=memory_bytes, files=files
         )
-        find_own(directory)
+        register_own_datasets(directory)
     for title, file in options.lists:
         memory_bytes = BASE_LIMIT_BYTES + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
         run_with_memory_limit(
@@ -77,7 +77,7 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
 
 
 def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: Say) -> None:
-    find_own(directory)  # a child process does not know the user's own datasets yet
+    register_own_datasets(directory)  # a child process does not know the user's own datasets yet
     add_image_list(name, directory, title, file, say)
 
 

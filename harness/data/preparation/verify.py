@@ -24,7 +24,7 @@ from harness.data.storage.manifest import (
 )
 from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, NAMES_FILE
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 
 def verify_dataset(name: str, directory: Path, progress: ProgressCallback) -> list[str]:
@@ -40,7 +40,7 @@ def verify_dataset(name: str, directory: Path, progress: ProgressCallback) -> li
 class DatasetVerifier:
     """Verifies a prepared dataset, from the hashes of its files to every image."""
 
-    def __init__(self, folder: Path, manifest: Manifest, facts: Facts, progress: ProgressCallback) -> None:
+    def __init__(self, folder: Path, manifest: Manifest, facts: DatasetFacts, progress: ProgressCallback) -> None:
         self.folder, self.manifest, self.facts, self._progress = folder, manifest, facts, progress
         self._done, self._total = 0, sum(manifest.counts.values())
         self._lists: dict[str, Numbers] = {}

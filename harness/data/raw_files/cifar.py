@@ -23,7 +23,7 @@ from harness.data.raw_files.images import ALLOWED_FORMATS
 from harness.data.raw_files.synthetic import generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced, hold_out_random
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 CIFAR_WHERE = (
     "the CIFAR page of Toronto (https://www.cs.toronto.edu/~kriz/cifar.html) or, as parquet files, Hugging Face"
@@ -46,7 +46,7 @@ class CifarLayout:
     classes: tuple[str, ...]
 
 
-def read_cifar(source: Path, facts: Facts, layout: CifarLayout) -> SourceDataset:
+def read_cifar(source: Path, facts: DatasetFacts, layout: CifarLayout) -> SourceDataset:
 
     root = dataset_root(source, layout.parquet)
     if next(root.glob(PARQUET_PATTERNS["train"]), None):
@@ -138,7 +138,7 @@ def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     return content
 
 
-def write_cifar_stand_in(target: Path, facts: Facts, layout: CifarLayout) -> None:
+def write_cifar_stand_in(target: Path, facts: DatasetFacts, layout: CifarLayout) -> None:
     images: dict[str, list[tuple[NDArray[np.uint8], int]]] = {"train": [], "test": []}
     for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
         small = np.asarray(

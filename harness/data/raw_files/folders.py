@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.data.raw_files.matlab import read_matlab
 from harness.data.storage.source import SPLITS, SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 Numbers = NDArray[np.int64]
 MAX_NAMES_SHOWN = 5  # the largest number of names that an error message lists
@@ -56,7 +56,7 @@ class DatasetFolder:
     """The folder of an unpacked dataset. If a file is not as expected, DataError names the file and says what to do."""
 
     root: Path
-    facts: Facts
+    facts: DatasetFacts
     where: str  # a text that says where to get the dataset
 
     def error(self, what: str) -> DataError:

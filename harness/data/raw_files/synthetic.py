@@ -22,12 +22,12 @@ from PIL import Image
 
 from harness.data.augmentation import philox
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import STAND_IN_CLASSES, Facts
+from harness.specs.datasets import STAND_IN_CLASSES, DatasetFacts
 
 _KEY = (0x57A2D1, 0)  # key of the random number generator; views use other keys
 
 
-def stand_in_samples(facts: Facts) -> Iterator[tuple[int, int, str]]:
+def stand_in_samples(facts: DatasetFacts) -> Iterator[tuple[int, int, str]]:
     """Yield the class, the number within the class, and the split of every picture in a generated dataset."""
     classes = max(facts.classes, 1)
     for label in range(classes):

@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, ImageListing, concatenate_splits
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 VOC_WHERE = (
     "the VOC page of Oxford (http://host.robots.ox.ac.uk/pascal/VOC/) and, for 2012's benchmark.tgz, the SBD page of "
@@ -24,7 +24,7 @@ OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}  # our name
 TEST_ARCHIVE_NAME = "VOCtest_06-Nov-2007"
 
 
-def open_voc2007(source: Path, facts: Facts) -> tuple[DatasetFolder, ImageListing]:
+def open_voc2007(source: Path, facts: DatasetFacts) -> tuple[DatasetFolder, ImageListing]:
     root = find_or_unpack(source, VOC2007_FOLDER, ("VOCtrainval_06-Nov-2007.tar",), VOC_WHERE)
     _merge_test_archive(source, root)
     folder = DatasetFolder(root, facts, VOC_WHERE)

@@ -19,7 +19,7 @@ from harness.data.storage.targets import (
     PRESENT,
     VOID,
 )
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 
 class GeneratedScene(NamedTuple):
@@ -57,7 +57,7 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
     return GeneratedScene(pixels, boxes, mask)
 
 
-def write_voc2007(root: Path, facts: Facts, classes: Sequence[str], official_splits: Mapping[str, str]) -> None:
+def write_voc2007(root: Path, facts: DatasetFacts, classes: Sequence[str], official_splits: Mapping[str, str]) -> None:
     """Write generated pictures with the layout of VOC 2007; `official_splits` maps our name of each split to VOC's."""
     lists: dict[str, str] = {}
     for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
@@ -74,7 +74,7 @@ def write_voc2007(root: Path, facts: Facts, classes: Sequence[str], official_spl
         write_file(root / f"ImageSets/Main/{name}.txt", lines)
 
 
-def write_voc2012(root: Path, sbd: Path, facts: Facts) -> None:
+def write_voc2012(root: Path, sbd: Path, facts: DatasetFacts) -> None:
     """Write generated pictures with the layouts of VOC 2012 and the SBD.
 
     As in the real datasets, some images are in both VOC 2012 and the SBD.

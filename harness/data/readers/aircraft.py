@@ -11,7 +11,7 @@ from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "FGVC-Aircraft"
 LAYOUT = "fgvc-aircraft-2013b/data with images/ and the lists of variants, or fgvc-aircraft-2013b.tar.gz"
@@ -21,7 +21,7 @@ STAND_IN_CLASS_NAMES = ("707-320", "A300B4", "BAE 146-200", "F/A-18", "Yak-42")
 OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official images and splits, labelled by variant."""
     root = find_or_unpack(source, "fgvc-aircraft-2013b", ("fgvc-aircraft-2013b.tar.gz",), WHERE)
     folder = DatasetFolder(root / "data", facts, WHERE)
@@ -35,7 +35,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "fgvc-aircraft-2013b/data"
     lists: dict[str, list[str]] = {part: [] for part in OFFICIAL_SPLITS.values()}

@@ -13,7 +13,7 @@ from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, da
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Birdsnap"
 LAYOUT = "birdsnap/images/<species>/*.jpg as get_birdsnap.py leaves them, with images.txt, test_images.txt, species.txt"
@@ -30,7 +30,7 @@ STAND_IN_SPECIES = (  # the classes that `write_stand_in` generates
 )
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
     root = find_or_unpack(source, "birdsnap", ("birdsnap.tgz",), WHERE)
     lists, pictures = DatasetFolder(root, facts, WHERE), DatasetFolder(dataset_root(root, "download"), facts, WHERE)
@@ -49,7 +49,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return pictures.to_source_dataset(listing, tuple(row[-1] for row in species), splits)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset, with the folders and files that the official download script creates."""
     root = target / "birdsnap"
     names = [f"{number}\t" + "\t".join(each) for number, each in enumerate(STAND_IN_SPECIES, start=1)]

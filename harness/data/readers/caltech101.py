@@ -15,7 +15,7 @@ from harness.data.raw_files.folders import DatasetFolder, ImageListing, dataset_
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Caltech-101"
 LAYOUT = "101_ObjectCategories/<class>/*.jpg, 101_ObjectCategories.tar.gz or caltech-101.zip"
@@ -24,7 +24,7 @@ WHERE = "CaltechDATA (https://data.caltech.edu/records/mzrjq-6wc02: caltech-101.
 STAND_IN_CLASS_NAMES = ("BACKGROUND_Google", "Faces_easy", "accordion", "airplanes", "yin_yang")
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return all images.
 
     The hash of an image's name decides whether the image is used for training, validation or testing.
@@ -42,7 +42,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": test})
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     for label, number, _ in stand_in_samples(facts):
         write_file(

@@ -11,7 +11,7 @@ from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, da
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Stanford Cars"
 LAYOUT = "stanford_cars/ with cars_train, cars_test, devkit (or their .tgz) and cars_test_annos_withlabels.mat"
@@ -29,7 +29,7 @@ STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
 TRAIN_ANNOTATIONS, TEST_ANNOTATIONS = "devkit/cars_train_annos.mat", "cars_test_annos_withlabels.mat"
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits, with some training images held out at random for validation."""
     root = dataset_root(source, "stanford_cars")
     for part, archive in (
@@ -50,7 +50,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one; consecutive images have different classes."""
     from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only preparation needs it
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "CIFAR-10"
 LAYOUT = "cifar-10-batches-py or cifar-10-python.tar.gz, or parquet files named train* and test*"
@@ -23,11 +23,11 @@ CIFAR10 = CifarLayout(
 )
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits of CIFAR-10, with some training images of each class held out for validation."""
     return read_cifar(source, facts, CIFAR10)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset as pickles, with the same layout as CIFAR-10."""
     write_cifar_stand_in(target, facts, CIFAR10)

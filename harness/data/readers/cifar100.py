@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness.data.raw_files.cifar import CIFAR_WHERE, CifarLayout, read_cifar, write_cifar_stand_in
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "CIFAR-100"
 LAYOUT = "cifar-100-python or cifar-100-python.tar.gz, or parquet files named train* and test*"
@@ -33,11 +33,11 @@ CIFAR100 = CifarLayout(
 )
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits of CIFAR-100, with some training images held out at random for validation."""
     return read_cifar(source, facts, CIFAR100)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset as pickles, with the same layout as CIFAR-100."""
     write_cifar_stand_in(target, facts, CIFAR100)

@@ -8,7 +8,7 @@ from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Describable Textures"
 LAYOUT = "dtd/images/<class>/*.jpg and dtd/labels, or dtd-r1.0.1.tar.gz"
@@ -23,7 +23,7 @@ STAND_IN_CLASS_NAMES = (
 SPLIT_FILES = {"train": "labels/train1.txt", "valid": "labels/val1.txt", "test": "labels/test1.txt"}
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the images, with the first of the official sets of splits."""
     root = dataset_root(find_or_unpack(source, "dtd", ("dtd-r1.0.1.tar.gz",), WHERE), "dtd")
     folder = DatasetFolder(root, facts, WHERE)
@@ -34,7 +34,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, listing.splits)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "dtd"
     lists: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}

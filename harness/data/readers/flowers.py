@@ -10,7 +10,7 @@ from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Oxford 102 Flowers"
 LAYOUT = "jpg/*.jpg or 102flowers.tgz, with imagelabels.mat and setid.mat"
@@ -18,7 +18,7 @@ WHERE = "the 102 Flowers page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/f
 OFFICIAL_SPLITS = {"train": "trnid", "valid": "valid", "test": "tstid"}
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official images and splits; the classes have only numbers, because the files contain no names."""
     root = dataset_root(source, "flowers-102")
     find_or_unpack(root, "jpg", ("102flowers.tgz",), WHERE)
@@ -44,7 +44,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     )
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one.
 
     As in the real dataset, the images are not in the order of their classes: the images of the last class come first.

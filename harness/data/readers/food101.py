@@ -10,7 +10,7 @@ from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Food-101"
 LAYOUT = "food-101/images/<class>/*.jpg and food-101/meta, or food-101.tar.gz"
@@ -19,7 +19,7 @@ WHERE = "the Food-101 page of ETH Zurich (https://data.vision.ee.ethz.ch/cvl/dat
 STAND_IN_CLASS_NAMES = ("apple_pie", "baby_back_ribs", "baklava", "beef_carpaccio", "beef_tartare")
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     folder = DatasetFolder(find_or_unpack(source, "food-101", ("food-101.tar.gz",), WHERE), facts, WHERE)
     classes = folder.list_class_folders("images")
@@ -31,7 +31,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "food-101"
     images: dict[str, dict[str, list[str]]] = {

@@ -24,7 +24,7 @@ from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stan
 from harness.data.raw_files.tar_members import TarReader, list_members
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_last_by_md5
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "ImageNet, ILSVRC 2012"
 LAYOUT = (
@@ -51,7 +51,7 @@ PARQUET_PATTERNS = {"train": "train-*.parquet", "test": "validation-*.parquet"}
 _NAME = re.compile(r"((n\d{8})_\d+|ILSVRC2012_val_\d{8})(?:_(n\d{8}))?\.JPEG")
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the last training images in the order of TensorFlow Datasets are the valid split."""
     root = dataset_root(source, "data")
     if next(root.glob(PARQUET_PATTERNS["train"]), None):
@@ -65,13 +65,13 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return _from_tree(DatasetFolder(tree, facts, WHERE), DatasetFolder(source, facts, WHERE))
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with a folder for each class."""
     for split, wnid, name, content in _stand_in_images(facts):
         write_file(target / ("val" if split == "test" else "train") / wnid / name, content)
 
 
-def write_stand_in_parquet(target: Path, facts: Facts) -> None:
+def write_stand_in_parquet(target: Path, facts: DatasetFacts) -> None:
     """Write the stand-in to parquet files like Hugging Face's, where images are not sorted by class."""
     import pyarrow as pa  # noqa: PLC0415 - slow to import, and only stand-ins need it
     import pyarrow.parquet as pq  # noqa: PLC0415
@@ -226,12 +226,12 @@ def _from_parquet(folder: DatasetFolder) -> SourceDataset:
     )
 
 
-def _hold_out_valid(facts: Facts, names: list[str], official_splits: dict[str, Numbers]) -> dict[str, Numbers]:
+def _hold_out_valid(facts: DatasetFacts, names: list[str], official_splits: dict[str, Numbers]) -> dict[str, Numbers]:
     train, valid = hold_out_last_by_md5(names, official_splits["train"], facts.valid_images, "train")
     return {"train": train, "valid": valid, "test": official_splits["test"]}
 
 
-def _stand_in_images(facts: Facts) -> Iterator[tuple[str, str, str, bytes]]:
+def _stand_in_images(facts: DatasetFacts) -> Iterator[tuple[str, str, str, bytes]]:
     """Yield the split, class, file name and content of each image in the generated dataset.
 
     Consecutive images differ in class.

@@ -14,7 +14,7 @@ from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stan
 from harness.data.readers.imagenet import STAND_IN_WNIDS, list_class_images
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Imagenette"
 LAYOUT = "imagenette2/train/<synset>/*.JPEG and imagenette2/val/<synset>/*.JPEG"
@@ -22,7 +22,7 @@ WHERE = "fast.ai's Imagenette page (https://github.com/fastai/imagenette)"
 FOLDER_NAMES = ("imagenette2", "imagenette2-320", "imagenette2-160")
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     held = [name for name in FOLDER_NAMES if (source / name).is_dir() or (source / f"{name}.tgz").is_file()]
     name = held[0] if held else (source.name if source.name in FOLDER_NAMES else FOLDER_NAMES[0])
@@ -36,7 +36,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one.
 
     All files are named as in ImageNet's train split.

@@ -24,14 +24,14 @@ from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "NYU Depth v2"
 LAYOUT = "nyudepthv2/train/<scene>/*.h5 and nyudepthv2/val/official/*.h5"
 WHERE = "the h5 archive nyudepthv2.tar.gz of MIT's FastDepth (http://datasets.lids.mit.edu/nyudepthv2/)"
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
     folder = DatasetFolder(find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE), facts, WHERE)
     listing = concatenate_splits({"train": _list_frames(folder, "train"), "test": _list_frames(folder, "val")})
@@ -42,7 +42,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     )
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one.
 
     Brighter pixels are closer to the camera, so that a network can learn the depth from the picture.

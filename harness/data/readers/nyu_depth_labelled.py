@@ -22,7 +22,7 @@ from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import encode_depth
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "NYU Depth v2, the labelled frames alone"
 LAYOUT = "nyu_depth_v2_labeled.mat and splits.mat"
@@ -39,7 +39,7 @@ STAND_IN_HEIGHT, STAND_IN_WIDTH = (
 HEADER_BYTES = 512  # number of bytes before the HDF5 content; they identify the file as a MATLAB file
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
     folder = DatasetFolder(source, facts, WHERE)
     count = sum(facts.images(split) for split in SPLITS)
@@ -54,7 +54,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     )
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one; test and training images alternate.
 
     Brighter pixels are closer to the camera, so that a network can learn the depth from the picture.

@@ -22,7 +22,7 @@ from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.data.raw_files.folders import read_image_file
 from harness.data.storage.source import SPLITS, SourceDataset
-from harness.specs.datasets import CONTENT, Facts
+from harness.specs.datasets import OWN_SPLIT_PREFIX, DatasetFacts
 
 # the names of folders and files that contain a split
 SPLIT_BY_FOLDER_NAME = {"train": "train", "val": "valid", "valid": "valid", "validation": "valid", "test": "test"}
@@ -44,7 +44,7 @@ class _OwnImages:
     image: Callable[[int], bytes]
 
 
-def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[SourceDataset, Facts]:
+def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[SourceDataset, DatasetFacts]:
     """Return the images in a folder or in parquet files, and the properties of the dataset that they form.
 
     Training images that are also in another split are left out.
@@ -76,13 +76,13 @@ def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) ->
         read_order=np.argsort(kept),
         digests=[digests[number] for number in kept],
     )
-    return source, Facts(
+    return source, DatasetFacts(
         version=1,
         classes=len(listing.classes),
         train_images=len(splits["train"]),
         valid_images=len(splits["valid"]),
         test_images=len(splits["test"]),
-        split_id=f"{CONTENT}{identity}",
+        split_id=f"{OWN_SPLIT_PREFIX}{identity}",
     )
 
 

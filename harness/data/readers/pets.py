@@ -13,7 +13,7 @@ from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, da
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Oxford-IIIT Pets"
 LAYOUT = "images/*.jpg and annotations/, or images.tar.gz and annotations.tar.gz"
@@ -23,7 +23,7 @@ STAND_IN_BREEDS = ("Abyssinian", "american_bulldog", "Egyptian_Mau", "Russian_Bl
 CAT_BREEDS = ("Abyssinian", "Egyptian_Mau", "Russian_Blue")
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     root = dataset_root(source, "oxford-iiit-pet")
     for part in ("images", "annotations"):
@@ -43,7 +43,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, tuple(breeds[label] for label in sorted(breeds)), splits)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset, in which the first image of each class is a PNG file whose name ends in .jpg."""
     root = target / "oxford-iiit-pet"
     lists: dict[str, list[str]] = {"trainval": [], "test": []}

@@ -14,7 +14,7 @@ from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, da
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "Places365-Standard"
 LAYOUT = "places365_train_standard.txt, places365_val.txt, categories_places365.txt, and the folders of images"
@@ -25,7 +25,7 @@ SPLIT_FILES = {"train": "places365_train_standard.txt", "test": "places365_val.t
 TRAIN_ARCHIVES = {"large": "train_large_places365standard.tar", "256": "train_256_places365standard.tar"}
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     root = dataset_root(source, "places365")
     train_images, test_images = _find_image_folders(root)
@@ -45,7 +45,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return replace(dataset, names=listing.names)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the full-size version of Places365."""
     lines: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}
     for label, number, split in stand_in_samples(facts):

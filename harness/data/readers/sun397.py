@@ -13,7 +13,7 @@ from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "SUN397"
 LAYOUT = "SUN397/<letter>/<scene>/*.jpg and Partitions/, or SUN397.tar.gz and Partitions.zip"
@@ -27,7 +27,7 @@ STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
 )
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the first official set of splits, with some training images of each class held out for validation."""
     folder = DatasetFolder(find_or_unpack(source, "SUN397", ("SUN397.tar.gz",), WHERE), facts, WHERE)
     classes = folder.read_class_list("ClassName.txt")
@@ -46,7 +46,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]})
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of the real one; one image of each class belongs to no split."""
     root = target / "SUN397"
     lists: dict[str, list[str]] = {"Training_01.txt": [], "Testing_01.txt": []}

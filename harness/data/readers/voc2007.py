@@ -19,7 +19,7 @@ from harness.data.storage.targets import (
     PRESENT,
     encode_labels,
 )
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "PASCAL VOC 2007, classes in each image"
 LAYOUT = "VOCdevkit/VOC2007, or VOCtrainval_06-Nov-2007.tar and VOCtest_06-Nov-2007.tar"
@@ -27,7 +27,7 @@ WHERE = VOC_WHERE
 FLAGS = {"1": PRESENT, "0": DIFFICULT, "-1": ABSENT}
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return VOC 2007 with its three official splits; each image is labelled with all classes that it shows."""
     folder, listing = open_voc2007(source, facts)
     classes = CLASSES[: facts.classes]
@@ -36,7 +36,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return replace(dataset, target=lambda number: encode_labels(flags[number]))
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of VOC 2007, with classes and boxes."""
     write_voc2007(target / VOC2007_FOLDER, facts, CLASSES, OFFICIAL_SPLITS)
 

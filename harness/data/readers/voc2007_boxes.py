@@ -16,7 +16,7 @@ from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER,
 from harness.data.raw_files.voc_synthetic import write_voc2007
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import encode_boxes
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "PASCAL VOC 2007, boxes"
 LAYOUT = "VOCdevkit/VOC2007, or VOCtrainval_06-Nov-2007.tar and VOCtest_06-Nov-2007.tar"
@@ -25,7 +25,7 @@ WHERE = VOC_WHERE
 MAX_ANNOTATION_BYTES = 1_000_000
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return VOC 2007 with its three official splits; each image is labelled with the boxes of its objects."""
     folder, listing = open_voc2007(source, facts)
     classes = CLASSES[: facts.classes]
@@ -35,7 +35,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return replace(dataset, target=target, target_file=annotations.__getitem__)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of VOC 2007."""
     write_voc2007(target / VOC2007_FOLDER, facts, CLASSES, OFFICIAL_SPLITS)
 

@@ -24,7 +24,7 @@ from harness.data.storage.targets import (
     decode_mask,
     encode_mask,
 )
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 TITLE = "PASCAL VOC 2012, segmentation with the SBD's masks"
 LAYOUT = "VOCdevkit/VOC2012, with SegmentationClassAug and trainaug.txt in it or benchmark_RELEASE beside VOCdevkit"
@@ -32,7 +32,7 @@ WHERE = VOC_WHERE
 Mask = NDArray[np.uint8]
 
 
-def read(source: Path, facts: Facts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return VOC 2012 with its masks.
 
     Some of the 10582 training images are held out at random for validation. The official validation split is used for
@@ -64,7 +64,7 @@ def read(source: Path, facts: Facts) -> SourceDataset:
     return replace(dataset, target=target, target_file=files.__getitem__)
 
 
-def write_stand_in(target: Path, facts: Facts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layouts of VOC 2012 and the SBD."""
     write_voc2012(target / VOC2012_FOLDER, target / SBD_FOLDER, facts)
 

@@ -6,7 +6,7 @@ import re
 
 from harness.core.errors import DataError
 from harness.core.from_dict import unknown_name_message
-from harness.specs.datasets import DATASETS, STAND_IN, Facts
+from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, DatasetFacts
 
 OWN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
 
@@ -15,7 +15,7 @@ def check_own_name(name: str) -> None:
     """Raise DataError if a user's own dataset cannot have this name."""
     if not OWN_NAME_PATTERN.fullmatch(name):
         raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
-    if name.endswith(STAND_IN) or (name in DATASETS and not DATASETS[name].own):
+    if name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].own):
         raise DataError(f"{name} is the name of a public dataset; choose another name for your own images")
 
 
@@ -24,13 +24,13 @@ def full_dataset_name(name: str, stand_in: bool = False, longest_side: int | Non
 
     Raises DataError if the dataset does not exist.
     """
-    for wanted, suffix in ((longest_side is not None, f"-{longest_side}px"), (stand_in, STAND_IN)):
+    for wanted, suffix in ((longest_side is not None, f"-{longest_side}px"), (stand_in, STAND_IN_SUFFIX)):
         name += suffix if wanted and not name.endswith(suffix) else ""
     dataset_facts(name)
     return name
 
 
-def dataset_facts(name: str) -> Facts:
+def dataset_facts(name: str) -> DatasetFacts:
     """Return a dataset's properties, such as its number of classes; raise DataError if the dataset does not exist."""
     if name not in DATASETS:
         remedy = "`harness prepare` lists them, and --imagefolder or --parquet adds your own"
@@ -40,7 +40,7 @@ def dataset_facts(name: str) -> Facts:
 
 def is_generated(name: str) -> bool:
     """Return whether a dataset can be prepared without original files, like scikit-learn's digits and all stand-ins."""
-    return name.endswith(STAND_IN) or name == "digits"
+    return name.endswith(STAND_IN_SUFFIX) or name == "digits"
 
 
 def command_to_prepare(name: str) -> str:

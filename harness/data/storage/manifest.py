@@ -16,7 +16,7 @@ from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
 from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 FORMAT_VERSION = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
 MANIFEST_FILE = "manifest.json"
@@ -54,7 +54,7 @@ class Manifest:
         """Write the manifest to its folder atomically. Unlike `write_json`, this keeps the order of the fields."""
         write_durably(folder / MANIFEST_FILE, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
 
-    def find_mismatch(self, name: str, facts: Facts) -> str | None:
+    def find_mismatch(self, name: str, facts: DatasetFacts) -> str | None:
         """Describe the first property in which the manifest differs from `facts`; return None if there is none.
 
         If broken images were left out, the number of images is smaller, which does not count as a difference.
@@ -77,7 +77,7 @@ class Manifest:
         )
 
 
-def load_manifest(folder: Path, name: str, facts: Facts) -> Manifest:
+def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
     """Read the manifest in a folder; raise DataError if it is missing or belongs to another dataset or version."""
     path = folder / MANIFEST_FILE
     try:

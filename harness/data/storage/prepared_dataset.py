@@ -12,7 +12,7 @@ from harness.core.errors import DataError
 from harness.data.storage.beton import Beton
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.manifest import Manifest, Numbers, load_image_list, load_manifest, prepare_remedy
-from harness.specs.datasets import Facts
+from harness.specs.datasets import DatasetFacts
 
 NAMES_FILE = "names.txt"
 BETON_BY_SPLIT = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
@@ -38,7 +38,7 @@ class Dataset:
 
     folder: Path
     manifest: Manifest
-    facts: Facts
+    facts: DatasetFacts
     local_copy: Callable[[Path], Path] = no_local_copy
     rehearsal_images: int | None = None
 

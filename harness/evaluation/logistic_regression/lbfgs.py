@@ -12,7 +12,7 @@ from collections import deque
 import torch
 from torch import Tensor
 
-from harness.evaluation.logistic_regression.problem import Iterate, Problem
+from harness.evaluation.logistic_regression.problem import Iterate, LogisticProblem
 
 
 class InverseHessian:
@@ -50,25 +50,27 @@ class InverseHessian:
         return product
 
 
-GAP = 1e-8  # a fit has converged when half its squared Newton decrement is below this fraction of the objective
-MEMORY = 10  # number of steps from which L-BFGS estimates the curvature
-FLAT = 0.1  # a line search ends when the slope has fallen to this fraction of its initial value
-ROUNDING = 1e-12  # an increase of the objective by less than this fraction is treated as a rounding error
-TRIES = 40  # largest number of tries in a line search; a try needs no product with the features
+RELATIVE_GAP = (
+    1e-8  # a fit has converged when half its squared Newton decrement is below this fraction of the objective
+)
+HISTORY_STEPS = 10  # number of steps from which L-BFGS estimates the curvature
+SLOPE_FRACTION = 0.1  # a line search ends when the slope has fallen to this fraction of its initial value
+ROUNDING_TOLERANCE = 1e-12  # an increase of the objective by less than this fraction is treated as a rounding error
+MAX_LINE_SEARCH_STEPS = 40  # largest number of tries in a line search; a try needs no product with the features
 
 
 def minimise(
-    problem: Problem, strength: float, place: Iterate, tolerance: float, iterations: int
+    problem: LogisticProblem, strength: float, place: Iterate, tolerance: float, iterations: int
 ) -> tuple[Iterate, int, bool]:
     """Return the minimum, the number of iterations used, and whether the fit converged."""
-    inverse = InverseHessian(problem.diagonal(strength, place), MEMORY)
+    inverse = InverseHessian(problem.diagonal(strength, place), HISTORY_STEPS)
     gradient = problem.gradient(strength, place)
     for taken in range(iterations + 1):
         direction = -inverse.times(gradient)
         slope = float((gradient * direction).sum())
-        if -slope / 2 <= GAP * problem.objective(strength, place) and problem.stationary(gradient, tolerance):
+        if -slope / 2 <= RELATIVE_GAP * problem.objective(strength, place) and problem.stationary(gradient, tolerance):
             return place, taken, True
-        reached = search(problem, strength, place, direction, slope) if taken < iterations else None
+        reached = line_search(problem, strength, place, direction, slope) if taken < iterations else None
         if reached is None:
             break
         ahead = problem.gradient(strength, reached)
@@ -77,7 +79,9 @@ def minimise(
     return place, taken, False
 
 
-def search(problem: Problem, strength: float, place: Iterate, direction: Tensor, slope: float) -> Iterate | None:
+def line_search(
+    problem: LogisticProblem, strength: float, place: Iterate, direction: Tensor, slope: float
+) -> Iterate | None:
     """Return the point along `direction` where the objective is nearly lowest; None if rounding errors hide it.
 
     The line search uses Newton's method, but bisects the interval or doubles the step if Newton's step would leave the
@@ -87,15 +91,15 @@ def search(problem: Problem, strength: float, place: Iterate, direction: Tensor,
     change = problem.features.rotated @ direction.T
     weights, moved = place.parameters[:, :-1], direction[:, :-1]
     penalty_slope, penalty_curvature = strength * float((weights * moved).sum()), strength * float(moved.square().sum())
-    highest = problem.objective(strength, place) * (1 + ROUNDING)
+    highest = problem.objective(strength, place) * (1 + ROUNDING_TOLERANCE)
     low, high, step = 0.0, math.inf, 1.0
-    for _ in range(TRIES):
+    for _ in range(MAX_LINE_SEARCH_STEPS):
         found = problem.at(
             torch.add(place.parameters, direction, alpha=step), torch.add(place.logits, change, alpha=step)
         )
         here = float((found.point.residual * change).sum()) + penalty_slope + step * penalty_curvature
         lower = problem.objective(strength, found) <= highest
-        if lower and abs(here) <= FLAT * abs(slope):
+        if lower and abs(here) <= SLOPE_FRACTION * abs(slope):
             return found
         low, high = (low, step) if here > 0 else (step, high)
         curvature = problem.loss.curvature(found.point, change) + penalty_curvature

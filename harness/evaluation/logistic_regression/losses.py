@@ -12,11 +12,11 @@ from torch.nn import functional as F
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
 
 # used in place of an infinite bias; this number is finite in float32 too, so predictions can still be ranked
-UNREACHED = 1e30
+INFINITE_BIAS = 1e30
 
 
 @dataclass(frozen=True)
-class Point:
+class LossAtLogits:
     """The value of a loss for given logits, with its gradient in the logits (N, C), and the probabilities (N, C)."""
 
     value: float
@@ -24,7 +24,7 @@ class Point:
     probability: Tensor
 
 
-class Loss(Protocol):
+class ConvexLoss(Protocol):
     """A loss that is summed over the images and is a convex function of their logits (N, C).
 
     Attributes:
@@ -40,17 +40,17 @@ class Loss(Protocol):
     def start(self) -> Tensor:
         """Return the biases (C,) that minimise the loss when all weights are 0."""
 
-    def at(self, logits: Tensor) -> Point:
+    def at(self, logits: Tensor) -> LossAtLogits:
         """Return the value, gradient and probabilities for these logits."""
 
-    def curvature(self, point: Point, change: Tensor) -> float:
+    def curvature(self, point: LossAtLogits, change: Tensor) -> float:
         """Return the second derivative of the loss in the direction `change` of the logits."""
 
-    def variance(self, point: Point) -> Tensor:
+    def variance(self, point: LossAtLogits) -> Tensor:
         """Return the second derivative with respect to the logit of each class, averaged over the images: (C,)."""
 
 
-class OneOfMany:
+class SoftmaxLoss:
     """Softmax cross-entropy: - sum_i log softmax(z_i)[y_i].
 
     For a class without images, the loss has no minimum, because a lower logit is always better.
@@ -59,7 +59,7 @@ class OneOfMany:
     def __init__(self, labels: Tensor, classes: int) -> None:
         counts = torch.bincount(labels, minlength=classes)
         self.minimum = counts > 0
-        self.limits = torch.full((classes,), -UNREACHED, dtype=torch.float64, device=labels.device)
+        self.limits = torch.full((classes,), -INFINITE_BIAS, dtype=torch.float64, device=labels.device)
         self._counts = counts[self.minimum].double()
         # renumber the classes for which the loss has a minimum
         self._labels = (self.minimum.cumsum(0) - 1)[labels].unsqueeze(1)
@@ -67,22 +67,22 @@ class OneOfMany:
     def start(self) -> Tensor:
         return (self._counts / self._counts.sum()).log()
 
-    def at(self, logits: Tensor) -> Point:
+    def at(self, logits: Tensor) -> LossAtLogits:
         logs = F.log_softmax(logits, dim=1)
         value = -float(logs.gather(1, self._labels).sum())
         probability = logs.exp_()
         residual = probability.scatter_add(1, self._labels, torch.full_like(self._labels, -1, dtype=logits.dtype))
-        return Point(value, residual, probability)
+        return LossAtLogits(value, residual, probability)
 
-    def curvature(self, point: Point, change: Tensor) -> float:
+    def curvature(self, point: LossAtLogits, change: Tensor) -> float:
         first = point.probability * change
         return float((first * change).sum() - first.sum(1).square().sum())
 
-    def variance(self, point: Point) -> Tensor:
+    def variance(self, point: LossAtLogits) -> Tensor:
         return point.probability.mean(0) - point.probability.square().mean(0)
 
 
-class EachOfMany:
+class SigmoidLoss:
     """Binary cross-entropy of sigmoid(z_ic), summed over images and classes.
 
     If a class is marked as difficult in an image, the image is ignored for this class.
@@ -94,7 +94,7 @@ class EachOfMany:
     def __init__(self, flags: Tensor) -> None:
         present, absent = (flags == PRESENT).sum(0), (flags == ABSENT).sum(0)
         self.minimum = (present > 0) & (absent > 0)
-        self.limits = torch.where(present > 0, UNREACHED, -UNREACHED).double()
+        self.limits = torch.where(present > 0, INFINITE_BIAS, -INFINITE_BIAS).double()
         self._odds = (present / absent)[self.minimum].double()
         kept = flags[:, self.minimum]
         self._counted, self._present = (kept != DIFFICULT).double(), (kept == PRESENT).double()
@@ -102,14 +102,14 @@ class EachOfMany:
     def start(self) -> Tensor:
         return self._odds.log()
 
-    def at(self, logits: Tensor) -> Point:
+    def at(self, logits: Tensor) -> LossAtLogits:
         # this formula is accurate even if the loss is very small
         value = float((self._counted * F.softplus((1 - 2 * self._present) * logits)).sum())
         probability = self._counted * torch.sigmoid(logits)
-        return Point(value, probability - self._present, probability)
+        return LossAtLogits(value, probability - self._present, probability)
 
-    def curvature(self, point: Point, change: Tensor) -> float:
+    def curvature(self, point: LossAtLogits, change: Tensor) -> float:
         return float((point.probability * (1 - point.probability) * change.square()).sum())
 
-    def variance(self, point: Point) -> Tensor:
+    def variance(self, point: LossAtLogits) -> Tensor:
         return (point.probability * (1 - point.probability)).mean(0)

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-ROWS = 4096  # number of rows from which the mean is subtracted at a time, to avoid a second copy of all features
+CHUNK_ROWS = 4096  # number of rows from which the mean is subtracted at a time, to avoid a second copy of all features
 
 
 @dataclass(frozen=True)
-class Principal:
+class RotatedFeatures:
     """Features rotated to their principal axes, with an additional column of ones for the bias.
 
     The best weights of a class are a combination w = axes u of the principal axes, and |w| = |u|. Fitting the weights u
@@ -46,11 +46,11 @@ class Principal:
 
 
 @torch.no_grad()
-def principal(features: Tensor) -> Principal:
+def rotate_to_principal_axes(features: Tensor) -> RotatedFeatures:
     """Rotate features (N, D) to their r = min(N, D) principal axes, in float64."""
     images, width = features.shape
     mean = torch.zeros(width, dtype=torch.float64, device=features.device)
-    for rows in features.split(ROWS):
+    for rows in features.split(CHUNK_ROWS):
         mean += rows.sum(0, dtype=torch.float64) / images
     if images < width:  # with fewer images than features, the axes can be computed from the images, which is faster
         centred = features.double() - mean
@@ -59,16 +59,16 @@ def principal(features: Tensor) -> Principal:
     else:
         axes = torch.linalg.eigh(_covariance(features, mean)).eigenvectors
     rotated = torch.ones(images, axes.shape[1] + 1, dtype=torch.float64, device=features.device)
-    for rows, target in zip(features.split(ROWS), rotated.split(ROWS), strict=True):
+    for rows, target in zip(features.split(CHUNK_ROWS), rotated.split(CHUNK_ROWS), strict=True):
         target[:, :-1] = (rows.double() - mean) @ axes
-    return Principal(mean, axes, rotated, torch.linalg.vector_norm(rotated, dim=0).square())
+    return RotatedFeatures(mean, axes, rotated, torch.linalg.vector_norm(rotated, dim=0).square())
 
 
 def _covariance(features: Tensor, mean: Tensor) -> Tensor:
     """Return the covariance matrix multiplied by the number of images."""
     width = features.shape[1]
     total = torch.zeros(width, width, dtype=torch.float64, device=features.device)
-    for rows in features.split(ROWS):
+    for rows in features.split(CHUNK_ROWS):
         centred = rows.double() - mean
         total.addmm_(centred.T, centred)
     return total

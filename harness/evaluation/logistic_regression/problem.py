@@ -7,10 +7,10 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from harness.evaluation.logistic_regression.losses import Loss, Point
-from harness.evaluation.logistic_regression.pca import Principal
+from harness.evaluation.logistic_regression.losses import ConvexLoss, LossAtLogits
+from harness.evaluation.logistic_regression.pca import RotatedFeatures
 
-NEVER_FLAT = 1e-12  # lower limit for the curvature of a logit, which would be 0 if every prediction were certain
+MIN_CURVATURE = 1e-12  # lower limit for the curvature of a logit, which would be 0 if every prediction were certain
 
 
 @dataclass(frozen=True)
@@ -19,13 +19,13 @@ class Iterate:
 
     parameters: Tensor
     logits: Tensor
-    point: Point
+    point: LossAtLogits
 
 
-class Problem:
+class LogisticProblem:
     """The features and the loss, which are the same for all regularisation strengths."""
 
-    def __init__(self, features: Principal, loss: Loss) -> None:
+    def __init__(self, features: RotatedFeatures, loss: ConvexLoss) -> None:
         self.features, self.loss = features, loss
 
     def origin(self) -> Iterate:
@@ -55,7 +55,7 @@ class Problem:
         v_c is the mean curvature of the loss in the logit of class c. The estimate is exact for the parameters of a
         single class if the loss has the same curvature for all images.
         """
-        curvature = self.loss.variance(place.point).clamp_min(NEVER_FLAT)[:, None] * self.features.squares
+        curvature = self.loss.variance(place.point).clamp_min(MIN_CURVATURE)[:, None] * self.features.squares
         curvature[:, :-1] += strength
         return 1 / curvature
 

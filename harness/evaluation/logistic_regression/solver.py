@@ -10,13 +10,13 @@ import torch
 from torch import Tensor
 
 from harness.evaluation.logistic_regression.lbfgs import minimise
-from harness.evaluation.logistic_regression.losses import EachOfMany, Loss, OneOfMany
-from harness.evaluation.logistic_regression.pca import principal
-from harness.evaluation.logistic_regression.problem import Iterate, Problem
+from harness.evaluation.logistic_regression.losses import ConvexLoss, SigmoidLoss, SoftmaxLoss
+from harness.evaluation.logistic_regression.pca import rotate_to_principal_axes
+from harness.evaluation.logistic_regression.problem import Iterate, LogisticProblem
 
 
 @dataclass(frozen=True)
-class Fit:
+class LogisticFit:
     """The classifier for one regularisation strength, in float64; its logits are `features @ weight.T + bias`.
 
     Some classes cannot be learned: a class without images or, if images have several classes, a class that is present
@@ -29,7 +29,7 @@ class Fit:
         bias: (C,).
         objective: sum_i cross_entropy_i + strength / 2 |weight|^2.
         iterations: Number of L-BFGS iterations.
-        converged: Whether the fit met the convergence criteria of `fit_path`.
+        converged: Whether the fit met the convergence criteria of `fit_regularisation_path`.
 
     """
 
@@ -41,7 +41,7 @@ class Fit:
     converged: bool
 
 
-def fit_path(
+def fit_regularisation_path(
     features: Tensor,
     labels: Tensor,
     classes: int,
@@ -49,7 +49,7 @@ def fit_path(
     *,
     tolerance: float = 1e-5,
     iterations: int = 1000,
-) -> Iterator[Fit]:
+) -> Iterator[LogisticFit]:
     """Minimise sum_i cross_entropy(W f_i + b, y_i) + lambda / 2 |W|^2 for each lambda of `strengths`, in that order.
 
     The features are rotated to their principal axes only once. The fits run from the strongest regularisation to the
@@ -71,14 +71,16 @@ def fit_path(
         iterations: Maximum number of L-BFGS iterations per fit.
 
     """
-    check(features, labels, classes, strengths)
-    return _fits(features, loss_of(labels, classes), strengths, tolerance, iterations)
+    check_inputs(features, labels, classes, strengths)
+    return _fits(features, cross_entropy_loss(labels, classes), strengths, tolerance, iterations)
 
 
 @torch.no_grad()
-def _fits(features: Tensor, loss: Loss, strengths: Sequence[float], tolerance: float, iterations: int) -> Iterator[Fit]:
-    problem = Problem(principal(features), loss)
-    path, found = Path(problem), dict[float, Fit]()
+def _fits(
+    features: Tensor, loss: ConvexLoss, strengths: Sequence[float], tolerance: float, iterations: int
+) -> Iterator[LogisticFit]:
+    problem = LogisticProblem(rotate_to_principal_axes(features), loss)
+    path, found = WarmStarts(problem), dict[float, LogisticFit]()
     waiting = iter(sorted(set(strengths), reverse=True))
     for wanted in strengths:
         while wanted not in found:
@@ -89,11 +91,11 @@ def _fits(features: Tensor, loss: Loss, strengths: Sequence[float], tolerance: f
             bias = loss.limits.clone()
             weight[loss.minimum] = problem.features.weight(end.parameters)
             bias[loss.minimum] = problem.features.bias(end.parameters)
-            found[strength] = Fit(strength, weight, bias, problem.objective(strength, end), taken, converged)
+            found[strength] = LogisticFit(strength, weight, bias, problem.objective(strength, end), taken, converged)
         yield found[wanted]
 
 
-def check(features: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]) -> None:
+def check_inputs(features: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]) -> None:
     """Raise ValueError if the inputs do not define a logistic regression."""
     if not len(features):
         raise ValueError("a logistic regression needs images; there are none")
@@ -107,15 +109,15 @@ def check(features: Tensor, labels: Tensor, classes: int, strengths: Sequence[fl
         raise ValueError("the regularisation strength must be finite and above 0; otherwise there may be no minimum")
 
 
-def loss_of(labels: Tensor, classes: int) -> Loss:
+def cross_entropy_loss(labels: Tensor, classes: int) -> ConvexLoss:
     """Return the cross-entropy loss for labels, which are either classes (N,) or a flag for each class (N, C)."""
-    return OneOfMany(labels, classes) if labels.ndim == 1 else EachOfMany(labels)
+    return SoftmaxLoss(labels, classes) if labels.ndim == 1 else SigmoidLoss(labels)
 
 
-class Path:
+class WarmStarts:
     """Chooses the starting point of each fit from the minima that were found for stronger regularisation."""
 
-    def __init__(self, problem: Problem) -> None:
+    def __init__(self, problem: LogisticProblem) -> None:
         self._problem = problem
         # the logarithm of lambda and the minimum, for each of the last two fits
         self._reached: list[tuple[float, Iterate]] = []

@@ -13,8 +13,8 @@ from harness.data.storage.targets import DIFFICULT, PRESENT
 from harness.specs.datasets import RecordType
 from harness.training.distributed import Ranks
 
-TOP = (1, 5)
-RECALLS = 10  # precision is measured at eleven values of recall, from 0 to 1 in steps of 1/10
+TOP_K = (1, 5)
+RECALL_STEPS = 10  # precision is measured at eleven values of recall, from 0 to 1 in steps of 1/10
 
 
 class Tally(Protocol):
@@ -37,14 +37,14 @@ class Tally(Protocol):
         """Return a dictionary for each classifier, with its metrics over all images, such as `top1`."""
 
 
-def tally(record: RecordType, classifiers: int, images: int, classes: int, device: torch.device) -> Tally:
+def new_tally(record: RecordType, classifiers: int, images: int, classes: int, device: torch.device) -> Tally:
     """Return an empty tally for `images` images; `record` says whether an image has one class or several."""
     if record == "labels":
-        return FlagTally(classifiers, images, classes, device)
-    return ClassTally(classifiers, classes, device)
+        return MultilabelTally(classifiers, images, classes, device)
+    return AccuracyTally(classifiers, classes, device)
 
 
-class ClassTally:
+class AccuracyTally:
     """Computes top1, top5 and mean_per_class.
 
     top1 and top5 are the percentages of images whose class is among the 1 or the 5 highest logits. For mean_per_class,
@@ -53,12 +53,12 @@ class ClassTally:
     """
 
     def __init__(self, classifiers: int, classes: int, device: torch.device) -> None:
-        self._hits = torch.zeros(classifiers, classes, len(TOP), dtype=torch.int64, device=device)
+        self._hits = torch.zeros(classifiers, classes, len(TOP_K), dtype=torch.int64, device=device)
         self._images = torch.zeros(classes, dtype=torch.int64, device=device)
 
     # `rows` is not used, because accuracies do not depend on the order of the images
     def add(self, rows: Tensor, logits: Tensor, labels: Tensor) -> None:
-        self._hits.index_add_(1, labels, hits(logits, labels).long())
+        self._hits.index_add_(1, labels, top_k_hits(logits, labels).long())
         self._images += torch.bincount(labels, minlength=len(self._images))
 
     def gather(self, ranks: Ranks) -> None:
@@ -66,10 +66,10 @@ class ClassTally:
 
     def results(self) -> list[dict[str, float]]:
         images = self._images.tolist()
-        return [_shares(right, images) for right in self._hits.tolist()]
+        return [_accuracies(right, images) for right in self._hits.tolist()]
 
 
-def _shares(right: list[list[int]], images: list[int]) -> dict[str, float]:
+def _accuracies(right: list[list[int]], images: list[int]) -> dict[str, float]:
     """Compute the metrics from the number of images of each class, and how many of these were classified correctly."""
     top1, top5 = (100 * sum(column) / sum(images) for column in zip(*right, strict=True))
     # fractions are exact, so that candidates with equal means are recognised as equally good
@@ -77,7 +77,7 @@ def _shares(right: list[list[int]], images: list[int]) -> dict[str, float]:
     return {"top1": top1, "top5": top5, "mean_per_class": float(100 * sum(shares) / len(shares))}
 
 
-class FlagTally:
+class MultilabelTally:
     """Computes map11, the average precision at eleven values of recall, averaged over all classes."""
 
     def __init__(self, classifiers: int, images: int, classes: int, device: torch.device) -> None:
@@ -97,17 +97,17 @@ class FlagTally:
         return [{"map11": map11(one, flags)} for one in self._logits.cpu()]
 
 
-def hits(logits: Tensor, labels: Tensor) -> Tensor:
+def top_k_hits(logits: Tensor, labels: Tensor) -> Tensor:
     """Return whether each image's class is among its 1 and its 5 highest logits: (..., B, C), (B) -> (..., B, 2).
 
     If a logit of an image is not finite, the image counts as wrong, so a diverged classifier scores 0.
     """
     ranked = torch.nan_to_num(logits, nan=-torch.inf, posinf=-torch.inf)
-    k = min(max(TOP), logits.shape[-1])
+    k = min(max(TOP_K), logits.shape[-1])
     right = ranked.topk(k, dim=-1).indices == labels.unsqueeze(-1)
     finite = torch.isfinite(logits).all(dim=-1, keepdim=True)
     right = right & finite
-    return torch.stack([right[..., : min(top, k)].any(-1) for top in TOP], dim=-1)
+    return torch.stack([right[..., : min(top, k)].any(-1) for top in TOP_K], dim=-1)
 
 
 def map11(logits: Tensor, flags: Tensor) -> float:
@@ -141,6 +141,6 @@ def average_precision(logits: Tensor, flags: Tensor, finite: Tensor) -> float:
     found = (present * finite[ranked]).cumsum(0)
     precision = found.double() / torch.arange(1, len(ranked) + 1)
     # compare whole numbers, because 3 of 10 images are a recall of 0.3, but 3 * 0.1 > 0.3 in floating point
-    reached = [RECALLS * found >= tenth * present.sum() for tenth in range(RECALLS + 1)]
+    reached = [RECALL_STEPS * found >= tenth * present.sum() for tenth in range(RECALL_STEPS + 1)]
     best = [float(precision[there].max()) for there in reached if there.any()]
-    return 100 * sum(best) / (RECALLS + 1)
+    return 100 * sum(best) / (RECALL_STEPS + 1)

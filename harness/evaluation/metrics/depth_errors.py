@@ -8,7 +8,7 @@ from torch import Tensor
 from harness.core.errors import DataError
 from harness.training.distributed import Ranks
 
-POWERS = (1, 2, 3)  # the thresholds are the first, second and third power of 1.25
+THRESHOLD_POWERS = (1, 2, 3)  # the thresholds are the first, second and third power of 1.25
 
 
 class DepthTally:
@@ -19,7 +19,7 @@ class DepthTally:
     """
 
     def __init__(self, device: torch.device) -> None:
-        self._sums = torch.zeros(len(POWERS) + 3, dtype=torch.float64, device=device)
+        self._sums = torch.zeros(len(THRESHOLD_POWERS) + 3, dtype=torch.float64, device=device)
 
     def add(self, predicted: Tensor, depth: Tensor) -> None:
         """Add predicted and true depths in metres, two tensors of the same shape."""
@@ -28,7 +28,12 @@ class DepthTally:
         said = predicted[known].double().nan_to_num(torch.inf, torch.inf, -torch.inf)
         ratio = torch.maximum(truth / said, said / truth).where(said > 0, torch.inf)
         error = (said - truth).abs()
-        parts = [*((ratio < 1.25**n).double() for n in POWERS), error.square(), error / truth, torch.ones_like(truth)]
+        parts = [
+            *((ratio < 1.25**n).double() for n in THRESHOLD_POWERS),
+            error.square(),
+            error / truth,
+            torch.ones_like(truth),
+        ]
         self._sums += torch.stack([part.sum() for part in parts])
 
     def gather(self, ranks: Ranks) -> None:
@@ -45,6 +50,6 @@ class DepthTally:
         *shares, squares, relative, pixels = self._sums.tolist()
         if not pixels:
             raise DataError("no pixel has a depth, so there is no error to average")
-        names = ["pct_1.25", *(f"pct_1.25_{n}" for n in POWERS[1:])]
+        names = ["pct_1.25", *(f"pct_1.25_{n}" for n in THRESHOLD_POWERS[1:])]
         within = {name: 100 * share / pixels for name, share in zip(names, shares, strict=True)}
         return within | {"rms": (squares / pixels) ** 0.5, "rel": relative / pixels}

@@ -11,10 +11,10 @@ from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
 from harness.evaluation.metrics.classification import average_precision
 from harness.training.distributed import Ranks
 
-OVERLAP = 0.5
+IOU_THRESHOLD = 0.5
 
 
-class BoxTally:
+class DetectionTally:
     """Collects the detections of a split image by image, with at most `most` detections per image.
 
     Each detection is judged as correct or wrong when it is added. A detection is PRESENT if it finds an object, and
@@ -48,7 +48,7 @@ class BoxTally:
         self._classes[row, :found] = 1 + classes
         # detections are judged one after the other, which is faster on the CPU
         boxes, scores, classes, objects = (tensor.cpu() for tensor in (boxes, scores, classes, objects))
-        self._verdicts[row, :found] = judge(boxes, scores, classes, objects).to(self._verdicts.device)
+        self._verdicts[row, :found] = match_detections(boxes, scores, classes, objects).to(self._verdicts.device)
         easy = objects[objects[:, 5] == 0, 4].long()
         self._objects += torch.bincount(easy, minlength=len(self._objects)).to(self._objects.device)
 
@@ -82,7 +82,7 @@ class BoxTally:
         return average_precision(torch.cat([scores, scores.new_zeros(missed)]), flags, found)
 
 
-def judge(boxes: Tensor, scores: Tensor, classes: Tensor, objects: Tensor) -> Tensor:
+def match_detections(boxes: Tensor, scores: Tensor, classes: Tensor, objects: Tensor) -> Tensor:
     """Judge each of the n detections in an image as PRESENT, DIFFICULT or ABSENT.
 
     `boxes` has the shape (n, 4), `scores` and `classes` have (n), and `objects` has (m, BOX).
@@ -101,7 +101,7 @@ def judge(boxes: Tensor, scores: Tensor, classes: Tensor, objects: Tensor) -> Te
     taken: set[int] = set()
     for i in scores.argsort(descending=True, stable=True).tolist():
         which = int(nearest[i])
-        if best[i] < OVERLAP or not torch.isfinite(scores[i]):
+        if best[i] < IOU_THRESHOLD or not torch.isfinite(scores[i]):
             continue
         if objects[which, 5]:
             verdicts[i] = DIFFICULT

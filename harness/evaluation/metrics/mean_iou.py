@@ -10,7 +10,7 @@ from harness.data.storage.targets import VOID
 from harness.training.distributed import Ranks
 
 
-class MaskTally:
+class IouTally:
     """Counts pixels by their true class (rows) and predicted class (columns); pixels with the value VOID are left out.
 
     If a logit of a pixel is not finite, the pixel is counted in an additional last column, which stands for no class.

@@ -9,7 +9,7 @@ from statistics import fmean
 
 from harness.config.expanded_table import ExpandedTable
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
@@ -96,7 +96,7 @@ class CurveReader:
         """Return the number of epochs of a cell's pretraining at this profile; None if the cell has no pretraining."""
         return max((spec.schedule.epochs for spec, _ in self._pretrainings(table, cell).values()), default=None)
 
-    def _pretrainings(self, table: str, cell: str) -> dict[int, tuple[Pretrain, str]]:
+    def _pretrainings(self, table: str, cell: str) -> dict[int, tuple[PretrainSpec, str]]:
         """Return the spec and key of each pretraining of a cell, by seed."""
         if table not in self._expansions:
             return {}
@@ -106,7 +106,7 @@ class CurveReader:
             if member.cell == cell and member.pretraining
         }
 
-    def _line(self, key: str, spec: Pretrain, metric: str) -> SeedCurve:
+    def _line(self, key: str, spec: PretrainSpec, metric: str) -> SeedCurve:
         """Return the values of a metric by epoch; values that are not finite are left out.
 
         Update number k belongs to epoch k * update_batch / images.

@@ -6,7 +6,7 @@ from dataclasses import fields
 
 from harness.config.expand import expand_table
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric
 
@@ -62,6 +62,6 @@ def _augmentation_numbers(profile: str = "imagenet") -> ProtocolNumbers:
     }
 
 
-def _float_settings(view: View) -> dict[str, float]:
+def _float_settings(view: ViewSpec) -> dict[str, float]:
     values = {field.name: getattr(view, field.name) for field in fields(view)}
     return {name: value for name, value in values.items() if isinstance(value, float)}

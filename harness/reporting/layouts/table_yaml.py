@@ -13,7 +13,7 @@ from harness.core.paths import project_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.reporting.layouts.table_layout import NO_GROUP, Row, TableLayout, cells_by_group
 from harness.specs.metrics import METRICS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 
 
 def table_layout_ids() -> list[str]:
@@ -115,7 +115,7 @@ def _check_columns(layout: TableLayout, document: YamlDocument) -> None:
         for name in names:
             _check_known(name, layout.columns, "column", document, key)
     for name, setting in layout.settings.items():
-        if not _is_field(Pretrain, setting.partition("[")[0]):
+        if not _is_field(PretrainSpec, setting.partition("[")[0]):
             raise document.error(f"settings.{name}", f"'{setting}' is not a pretraining setting")
 
 

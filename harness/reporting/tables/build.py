@@ -18,7 +18,7 @@ from harness.reporting.tables.equivalence import Verdict, judge_equivalence
 from harness.reporting.tables.replacements import describe_scale, group_equal_cells, notable_replacements
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 
 
 def _number_without_runs(
@@ -152,7 +152,7 @@ def _used_values(layout: TableLayout, members: Iterable[CellReplicate]) -> dict[
     }
 
 
-def _setting_value(spec: Pretrain, setting: str) -> Any:
+def _setting_value(spec: PretrainSpec, setting: str) -> Any:
     """Return the value of a setting in a spec, given a path such as `model.projector[-1]`."""
     path, _, index = setting.partition("[")
     value = reduce(getattr, path.split("."), spec)

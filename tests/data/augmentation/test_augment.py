@@ -20,7 +20,7 @@ from harness.data.augmentation.random_params import (
     crop_only_params,
     draw_view_params,
 )
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
 
 Channels = tuple[float, float, float]
@@ -53,7 +53,7 @@ def views(pixels: Tensor, draws: ViewParams, size: int, mean: Channels = MEAN, s
     return augment.make_views(crop_and_resize(pixels, draws, size), draws, mean, std)
 
 
-def random_draws(view: View, batch: int, height: int, width: int) -> ViewParams:
+def random_draws(view: ViewSpec, batch: int, height: int, width: int) -> ViewParams:
     """Draw augmentation parameters for the first `batch` images of a dataset."""
     index = np.arange(batch)
     return draw_view_params(view, seed=0, epoch=index * 0, index=index, view_number=0, height=height, width=width)
@@ -101,7 +101,7 @@ def test_the_blur_has_23_taps_at_224_pixels() -> None:
     assert [blur_taps(size) for size in (224, 96, 32, 16)] == [23, 9, 3, 1]
 
 
-def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: View) -> None:
+def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that a batch gives the same views as the paper's operations applied one by one to each image."""
     view = replace(second_view, blur=0.5, solarize=0.5, grayscale=0.5)
     d = random_draws(view, len(noise), 24, 30)
@@ -121,7 +121,7 @@ def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: Vie
 
 
 @pytest.mark.parametrize("blur", [0.0, 0.5, 1.0])
-def test_views_are_in_the_layout_of_the_networks(noise: np.ndarray, second_view: View, blur: float) -> None:
+def test_views_are_in_the_layout_of_the_networks(noise: np.ndarray, second_view: ViewSpec, blur: float) -> None:
     """Check that augmented images on a GPU are channels-last in memory, however many of them are blurred."""
     d = random_draws(replace(second_view, blur=blur), len(noise), 24, 30)
     found = augment.make_views_torch(crop_and_resize(torch.from_numpy(noise), d, 40), d, MEAN, STD)
@@ -129,7 +129,7 @@ def test_views_are_in_the_layout_of_the_networks(noise: np.ndarray, second_view:
 
 
 @pytest.mark.parametrize("batch", [1, 16])
-def test_every_image_may_have_every_operation(noise: np.ndarray, second_view: View, batch: int) -> None:
+def test_every_image_may_have_every_operation(noise: np.ndarray, second_view: ViewSpec, batch: int) -> None:
     """Check that pixel values stay between 0 and 1 if every augmentation is applied to every image."""
     view = replace(second_view, jitter=1.0, grayscale=1.0, blur=1.0, solarize=1.0)
     d = random_draws(view, batch, 24, 30)
@@ -139,7 +139,7 @@ def test_every_image_may_have_every_operation(noise: np.ndarray, second_view: Vi
     assert found.max() <= 1
 
 
-def test_autocast_does_not_affect_the_views(noise: np.ndarray, second_view: View) -> None:
+def test_autocast_does_not_affect_the_views(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that views are computed in full precision even if the training step around them uses autocast."""
     d = random_draws(second_view, len(noise), 24, 30)
     expected = views(torch.from_numpy(noise), d, 40)
@@ -147,7 +147,7 @@ def test_autocast_does_not_affect_the_views(noise: np.ndarray, second_view: View
         assert torch.equal(views(torch.from_numpy(noise), d, 40), expected)
 
 
-def test_views_do_not_depend_on_the_batch(noise: np.ndarray, second_view: View) -> None:
+def test_views_do_not_depend_on_the_batch(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that views do not depend on the batch size; rounding may change the values of uint8 crops by 1."""
     index = np.arange(len(noise))
 
@@ -171,7 +171,7 @@ def test_evaluation_only_resizes_and_normalizes(noise: np.ndarray) -> None:
     assert torch.equal(pixels, before)
 
 
-def test_black_and_white_images_stay_finite(second_view: View) -> None:
+def test_black_and_white_images_stay_finite(second_view: ViewSpec) -> None:
     """Check that all-black and all-white images, whose hue and saturation are undefined, give finite values."""
     pixels = torch.zeros(64, 20, 20, 3, dtype=torch.uint8)
     pixels[32:] = 255
@@ -187,7 +187,7 @@ def test_turning_the_hue_by_a_full_circle_changes_nothing() -> None:
 
 
 @pytest.mark.gpu
-def test_views_are_the_same_on_a_gpu(noise: np.ndarray, second_view: View) -> None:
+def test_views_are_the_same_on_a_gpu(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that CPU and GPU compute the same crops, to within 1, and the same views of equal crops."""
     d = random_draws(second_view, len(noise), 24, 30)
     pixels = torch.from_numpy(noise)
@@ -207,7 +207,7 @@ def agree(found: Tensor, truth: Tensor) -> None:
 
 
 @pytest.mark.parametrize("size", [16, 40, 96])
-def test_views_agree_with_float64(noise: np.ndarray, second_view: View, size: int) -> None:
+def test_views_agree_with_float64(noise: np.ndarray, second_view: ViewSpec, size: int) -> None:
     """Check that views computed in float32, with numba and with torch, agree with views computed in float64."""
     many = np.concatenate([noise] * 4)
     d = random_draws(replace(second_view, grayscale=0.3, blur=0.5, solarize=0.3), len(many), 24, 30)
@@ -217,14 +217,14 @@ def test_views_agree_with_float64(noise: np.ndarray, second_view: View, size: in
     agree(augment.make_views_torch(crops, d, ZERO, ONE), truth)
 
 
-def test_views_do_not_depend_on_the_threads(noise: np.ndarray, second_view: View) -> None:
+def test_views_do_not_depend_on_the_threads(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that views do not depend on the number of threads among which a batch is divided."""
     d = random_draws(second_view, len(noise), 24, 30)
     crops = crop_and_resize(torch.from_numpy(noise), d, 40)
     assert torch.equal(augment.make_views(crops, d, MEAN, STD, threads=3), augment.make_views(crops, d, MEAN, STD))
 
 
-def test_compiled_colour_operations_equal_the_plain_ones(noise: np.ndarray, second_view: View) -> None:
+def test_compiled_colour_operations_equal_the_plain_ones(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that torch.compile captures the colour operations in a single graph and does not change their result."""
     d = random_draws(replace(second_view, grayscale=0.5), len(noise), 24, 30)
     on = {name: torch.from_numpy(getattr(d, name)) for name in augment.COLOUR_PARAMS}

@@ -11,7 +11,7 @@ import torch
 from harness.data.augmentation import augment
 from harness.data.augmentation.filters import blur_taps
 from harness.data.augmentation.random_params import JITTER_ORDERS, ViewParams, draw_view_params
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
 
 colour = pytest.importorskip("harness.data.augmentation.augment_numba", exc_type=ImportError)
@@ -26,7 +26,7 @@ def planes(image: np.ndarray) -> tuple[np.ndarray, ...]:
     return tuple(np.ascontiguousarray(image[..., c].reshape(-1), np.float32) for c in range(3))
 
 
-def draws_of(view: View, batch: int) -> ViewParams:
+def draws_of(view: ViewSpec, batch: int) -> ViewParams:
     """Draw augmentation parameters for the first `batch` images of a dataset."""
     index = np.arange(batch)
     return draw_view_params(view, seed=0, epoch=index * 0, index=index, view_number=1, height=8, width=8)
@@ -71,7 +71,7 @@ def test_gray_equals_the_released_code() -> None:
 
 
 @pytest.mark.parametrize("taps", [7, 23])
-def test_blur_equals_the_released_code(second_view: View, taps: int) -> None:
+def test_blur_equals_the_released_code(second_view: ViewSpec, taps: int) -> None:
     """Check the blur, whose kernel leaves out negligible weights, against DeepMind's released code."""
     size = VECTORS["images"].shape[1]
     sigma = VECTORS["param_sigma"].astype(np.float64)
@@ -87,7 +87,7 @@ def test_blur_equals_the_released_code(second_view: View, taps: int) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 8, 20, 33, 96])
-def test_views_equal_float64(second_view: View, size: int) -> None:
+def test_views_equal_float64(second_view: ViewSpec, size: int) -> None:
     """Check all operations and all 24 orders of the colour jitter, also at widths that do not fill a SIMD vector."""
     view = replace(second_view, blur=0.5, solarize=0.5, grayscale=0.3, saturation=1.0, hue=0.5)
     draws = replace(draws_of(view, 48), order=np.tile(JITTER_ORDERS, (2, 1)))
@@ -101,14 +101,14 @@ def test_views_equal_float64(second_view: View, size: int) -> None:
     np.testing.assert_allclose(colour.make_views(crops, draws, MEAN, STD), (found - mean) / std, atol=1e-5)
 
 
-def test_views_at_full_size_equal_float64(second_view: View) -> None:
+def test_views_at_full_size_equal_float64(second_view: ViewSpec) -> None:
     """Check the blur of 224-pixel views at several strengths; its kernel is 23 pixels wide."""
     draws = replace(draws_of(replace(second_view, blur=1.0), 4), sigma=np.array([0.1, 0.7, 1.5, 2.0]))
     crops = np.random.default_rng(0).integers(0, 256, (4, 224, 224, 3), dtype=np.uint8)
     np.testing.assert_allclose(colour.make_views(crops, draws, (0, 0, 0), (1, 1, 1)), truth(crops, draws), atol=1e-5)
 
 
-def test_views_do_not_depend_on_the_threads(second_view: View, noise: np.ndarray) -> None:
+def test_views_do_not_depend_on_the_threads(second_view: ViewSpec, noise: np.ndarray) -> None:
     """Check that views do not depend on the number of threads, and that an empty batch is accepted."""
     crops = np.ascontiguousarray(noise[:, :, :24])
     draws = draws_of(second_view, len(crops))
@@ -120,7 +120,7 @@ def test_views_do_not_depend_on_the_threads(second_view: View, noise: np.ndarray
     assert colour.make_views(crops[:0], draws_of(second_view, 0), MEAN, STD, 2).shape == (0, 3, 24, 24)
 
 
-def test_one_view_is_read_without_a_copy(second_view: View, noise: np.ndarray) -> None:
+def test_one_view_is_read_without_a_copy(second_view: ViewSpec, noise: np.ndarray) -> None:
     """Check that augmenting a slice of the loader's array gives the same result as augmenting a separate copy."""
     both = np.stack([noise[:, :, :24], noise[:, :, 6:]], axis=1)
     draws = draws_of(second_view, len(both))

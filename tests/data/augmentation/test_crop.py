@@ -10,7 +10,7 @@ import torch
 
 from harness.data.augmentation.crop import crop_and_resize, crop_and_resize_float
 from harness.data.augmentation.random_params import ViewParams, crop_only_params, draw_view_params
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER
@@ -23,7 +23,7 @@ def whole(batch: int, height: int, width: int) -> ViewParams:
     return crop_only_params(corner, corner, heights, widths)
 
 
-def random_draws(view: View, batch: int, height: int, width: int) -> ViewParams:
+def random_draws(view: ViewSpec, batch: int, height: int, width: int) -> ViewParams:
     """Draw augmentation parameters for the first `batch` images of a dataset."""
     index = np.arange(batch)
     return draw_view_params(view, seed=0, epoch=index * 0, index=index, view_number=0, height=height, width=width)
@@ -38,7 +38,7 @@ def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
     np.testing.assert_allclose(found[0].permute(1, 2, 0).numpy(), expected, atol=1e-6)
 
 
-def test_a_crop_uses_no_pixel_outside_its_box(noise: np.ndarray, second_view: View) -> None:
+def test_a_crop_uses_no_pixel_outside_its_box(noise: np.ndarray, second_view: ViewSpec) -> None:
     """Check that resampling uses no pixel outside the crop, as if the crop had been cut out first."""
     d = random_draws(second_view, len(noise), 24, 30)
     found = crop_and_resize_float(torch.from_numpy(noise), replace(d, flip=np.zeros_like(d.flip)), 16)

@@ -23,7 +23,7 @@ from harness.data.augmentation.random_params import (
     draw_view_params,
     largest_square_params,
 )
-from harness.specs.views import View, Views
+from harness.specs.views import ViewPair, ViewSpec
 
 MANY = 20_000
 RANGES = {
@@ -36,7 +36,7 @@ RANGES = {
 
 
 def drawn(
-    view: View, index: np.ndarray, *, seed: int = 0, epoch: int = 0, number: int = 0, side: int = 256
+    view: ViewSpec, index: np.ndarray, *, seed: int = 0, epoch: int = 0, number: int = 0, side: int = 256
 ) -> ViewParams:
     """Draw the augmentation parameters of the given images for one epoch; all images are square."""
     return draw_view_params(
@@ -62,7 +62,7 @@ def test_draws_do_not_depend_on_the_batch(cuts: list[int]) -> None:
         np.testing.assert_array_equal(getattr(whole, field.name), joined)
 
 
-def test_draws_depend_on_seed_epoch_image_and_view(second_view: View) -> None:
+def test_draws_depend_on_seed_epoch_image_and_view(second_view: ViewSpec) -> None:
     """Check that the random augmentation parameters depend on the seed, the epoch, the image and the view."""
     index = np.arange(32)
     base = drawn(second_view, index)
@@ -77,7 +77,7 @@ def test_draws_depend_on_seed_epoch_image_and_view(second_view: View) -> None:
 
 
 @pytest.mark.parametrize("changed", ["flip", "jitter", "brightness", "hue", "grayscale", "blur", "solarize"])
-def test_changing_one_parameter_changes_no_other_draw(second_view: View, changed: str) -> None:
+def test_changing_one_parameter_changes_no_other_draw(second_view: ViewSpec, changed: str) -> None:
     """Check that changing one augmentation leaves the random parameters of all other augmentations unchanged.
 
     Ablations such as Figure 3b need runs with the same seed that differ only in the removed augmentation.
@@ -117,11 +117,11 @@ TABLE_17 = {
 }
 
 
-def named_views(name: str) -> Views:
+def named_views(name: str) -> ViewPair:
     """Return the views defined by a file in experiments/views."""
     data = read_views(name).data
-    views = from_dict(Views, data)
-    assert isinstance(views, Views)
+    views = from_dict(ViewPair, data)
+    assert isinstance(views, ViewPair)
     return views
 
 
@@ -148,14 +148,14 @@ def test_probabilities_and_ranges_are_those_of_the_paper(row: str) -> None:
         assert (d.height * d.width / 256**2).min() == pytest.approx(0.08, abs=0.005)
 
 
-def test_probabilities_of_0_and_1_are_exact(second_view: View) -> None:
+def test_probabilities_of_0_and_1_are_exact(second_view: ViewSpec) -> None:
     """Check that an augmentation with probability 1 is always applied, and one with probability 0 is never applied."""
     d = drawn(replace(second_view, blur=1.0, solarize=0.0), np.arange(MANY))
     assert d.blur.all()
     assert not d.solarize.any()
 
 
-def test_all_orders_of_the_jitter_are_equally_likely(second_view: View) -> None:
+def test_all_orders_of_the_jitter_are_equally_likely(second_view: ViewSpec) -> None:
     """Check that all orders of the four colour operations are equally likely."""
     d = drawn(second_view, np.arange(MANY))
     seen, counts = np.unique(d.order, axis=0, return_counts=True)
@@ -164,7 +164,7 @@ def test_all_orders_of_the_jitter_are_equally_likely(second_view: View) -> None:
     assert counts.max() < 1.15 * MANY / 24
 
 
-def test_crops_have_the_papers_area_and_aspect(second_view: View) -> None:
+def test_crops_have_the_papers_area_and_aspect(second_view: ViewSpec) -> None:
     """Check that the area of crops is distributed uniformly, and their aspect ratio log-uniformly from 3/4 to 4/3."""
     d = drawn(replace(second_view, crop_area=(0.08, 0.5)), np.arange(MANY), side=2000)
     area = d.height * d.width / 2000**2
@@ -173,7 +173,7 @@ def test_crops_have_the_papers_area_and_aspect(second_view: View) -> None:
     np.testing.assert_allclose(np.quantile(aspect, [0, 0.25, 0.5, 0.75, 1]), [-1, -0.5, 0, 0.5, 1], atol=0.02)
 
 
-def test_crops_larger_than_the_image_are_clamped(second_view: View) -> None:
+def test_crops_larger_than_the_image_are_clamped(second_view: ViewSpec) -> None:
     """Check that crops larger than the image are clamped, as in DeepMind's code; torchvision draws again instead."""
     d = drawn(replace(second_view, crop_area=(1.0, 1.0)), np.arange(1000))
     assert ((d.width == 256) | (d.height == 256)).all()
@@ -201,7 +201,7 @@ def test_crops_lie_in_the_image(height: int, width: int, index: int) -> None:
     assert (d.left + d.width <= width).all()
 
 
-def test_all_offsets_are_equally_likely(second_view: View) -> None:
+def test_all_offsets_are_equally_likely(second_view: ViewSpec) -> None:
     """Check that all offsets of a crop are equally likely, including the largest offset."""
     d = drawn(replace(second_view, crop_area=(0.25, 0.25)), np.arange(MANY), side=8)
     square = d.height == 4
@@ -210,7 +210,7 @@ def test_all_offsets_are_equally_likely(second_view: View) -> None:
     assert counts.min() > 0.9 * square.sum() / 5
 
 
-def test_images_of_different_sizes(second_view: View) -> None:
+def test_images_of_different_sizes(second_view: ViewSpec) -> None:
     """Check that an image gets the same random crop in a batch with images of other sizes as in a batch of its own."""
     index = np.arange(4)
     sizes = np.array([10, 20, 30, 40])

@@ -26,7 +26,7 @@ from harness.data.loading.torch_reader import TorchReader
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
 from harness.data.storage.beton import Beton, Sample, write_beton
 from harness.data.storage.prepared_dataset import Dataset
-from harness.specs.views import View
+from harness.specs.views import ViewSpec
 
 pytestmark = [pytest.mark.ffcv, pytest.mark.timeout(120)]
 BATCH, SIZE, IMAGES = 16, 32, 100
@@ -57,7 +57,7 @@ def loader(photos: Path) -> Iterator[Loader]:
 
 
 @pytest.fixture
-def draw_params(second_view: View) -> DrawViewParams:
+def draw_params(second_view: ViewSpec) -> DrawViewParams:
     """Return a function that draws augmentation parameters for two views, which depend only on the image's number."""
 
     def drawn(_part: range, index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams, ...]:
@@ -146,7 +146,7 @@ def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw
     assert (joined(kept).int() - expected.int()).abs().max() <= 1
 
 
-def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: View) -> None:
+def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: ViewSpec) -> None:
     """Check that each update gets the same views for any number of ranks, and after a resumption."""
     stream, updates, batch = (
         ShuffledEpochs(IMAGES, seed=3),

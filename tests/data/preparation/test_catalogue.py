@@ -11,15 +11,15 @@ from harness.data.preparation.catalogue import READERS, find_reader, original_na
 from harness.data.preparation.check_source import check_source
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import DATASETS, LONGEST_SIDES, REAL, STAND_IN, STAND_IN_PER_CLASS
+from harness.specs.datasets import DATASETS, LONGEST_SIDES_PX, REAL_DATASETS, STAND_IN_PER_CLASS, STAND_IN_SUFFIX
 
 
 def test_every_dataset_has_an_entry() -> None:
     """Check that every dataset that a configuration can name has an entry in the catalogue."""
-    assert ("digits", *READERS) == REAL
+    assert ("digits", *READERS) == REAL_DATASETS
     for name in DATASETS:
-        base = name.removesuffix(STAND_IN)
-        for side in LONGEST_SIDES:
+        base = name.removesuffix(STAND_IN_SUFFIX)
+        for side in LONGEST_SIDES_PX:
             base = base.removesuffix(f"-{side}px")
         assert original_name(name) == base
 
@@ -36,7 +36,7 @@ def test_every_reader_exists(name: str) -> None:
 @pytest.mark.parametrize("name", ["aircraft", "cifar100", "voc2012"])
 def test_a_stand_in_uses_the_reader_of_the_real_dataset(name: str, tmp_path: Path) -> None:
     """Check that the reader of a real dataset can read a small generated dataset, which has the declared size."""
-    reader, facts = find_reader(name + STAND_IN), dataset_facts(name + STAND_IN)
+    reader, facts = find_reader(name + STAND_IN_SUFFIX), dataset_facts(name + STAND_IN_SUFFIX)
     reader.write_stand_in(tmp_path, facts)
     source = reader.read(tmp_path, facts)
     check_source(name, source, facts)

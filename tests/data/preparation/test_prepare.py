@@ -28,10 +28,10 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.manifest import image_list_sha256
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SourceDataset, SourceImage
-from harness.specs.datasets import DATASETS, Facts
+from harness.specs.datasets import DATASETS, DatasetFacts
 from tests.support.small_disk import mount_small_disk
 
-FACTS = Facts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")
+FACTS = DatasetFacts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")
 SPLITS = {"train": [0, 2, 3, 5, 7, 8], "valid": [1, 6], "test": [4, 9, 10, 12]}  # image 11 is in no split
 FILES = {"train.beton", "test.beton", "manifest.json", "names.txt", "lists"}
 

@@ -13,7 +13,7 @@ from harness.data.preparation.catalogue import READERS
 from harness.data.preparation.prepare_command import generate_missing_datasets
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.site import Site, read_site
-from harness.specs.datasets import DATASETS, REAL
+from harness.specs.datasets import DATASETS, REAL_DATASETS
 
 
 @pytest.fixture
@@ -51,8 +51,8 @@ def test_the_list_of_datasets(here: Site, capsys: pytest.CaptureFixture[str]) ->
     told = capsys.readouterr().out
     assert "digits: handwritten digits, 1797 images, 10 classes; prepared: digits\n" in told
     assert "food101: Food-101, 101000 images, 101 classes; not prepared\n" in told
-    assert all(f"{name}: " in told for name in REAL)
-    assert told.count("from:") == len(REAL)
+    assert all(f"{name}: " in told for name in REAL_DATASETS)
+    assert told.count("from:") == len(REAL_DATASETS)
 
 
 @pytest.mark.parametrize(

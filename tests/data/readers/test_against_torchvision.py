@@ -12,7 +12,7 @@ from torchvision import datasets
 
 from harness.data.preparation.catalogue import READERS
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import DATASETS, Facts
+from harness.specs.datasets import DATASETS, DatasetFacts
 
 Images = set[tuple[str, int]]
 # the splits of torchvision and the corresponding splits of our reader, if there is no official validation split
@@ -28,7 +28,7 @@ LISTED: dict[str, tuple[Callable[..., Any], dict[str, tuple[str, ...]], str, str
 }
 
 
-def _made(name: str, target: Path) -> tuple[SourceDataset, Facts]:
+def _made(name: str, target: Path) -> tuple[SourceDataset, DatasetFacts]:
     facts = DATASETS[f"{name}-stand-in"]
     facts = replace(facts, train_images=15, valid_images=10, test_images=10)
     READERS[name].write_stand_in(target, facts)

@@ -21,10 +21,10 @@ from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png
 from harness.data.readers import cifar10, cifar100
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import DATASETS, Facts
+from harness.specs.datasets import DATASETS, DatasetFacts
 
 TEN, HUNDRED = DATASETS["cifar10-stand-in"], DATASETS["cifar100-stand-in"]
-Reader = Callable[[Path, Facts], SourceDataset]
+Reader = Callable[[Path, DatasetFacts], SourceDataset]
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +57,7 @@ def in_parquet(source: SourceDataset, target: Path, label: str, group: int = 30)
     ("read", "facts", "theirs"), [(cifar10.read, TEN, "CIFAR10"), (cifar100.read, HUNDRED, "CIFAR100")]
 )
 def test_images_and_labels_equal_torchvisions(
-    made: Path, read: Reader, facts: Facts, theirs: str, monkeypatch: pytest.MonkeyPatch
+    made: Path, read: Reader, facts: DatasetFacts, theirs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check CIFAR's pixels, order, labels, classes and splits against torchvision."""
     kind = getattr(datasets, theirs)
@@ -88,7 +88,7 @@ def test_held_out_images_are_balanced_or_random(made: Path) -> None:
     [(cifar10.read, TEN, "label", "plain_text"), (cifar100.read, HUNDRED, "fine_label", "cifar100")],
 )
 def test_parquet_files_and_pickles_give_the_same_samples(
-    made: Path, tmp_path: Path, read: Reader, facts: Facts, label: str, folder: str
+    made: Path, tmp_path: Path, read: Reader, facts: DatasetFacts, label: str, folder: str
 ) -> None:
     """Check that CIFAR's parquet files and pickles give the same images, labels and splits."""
     expected = read(made, facts)

@@ -18,14 +18,14 @@ from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
 from harness.data.storage.source import SourceDataset
-from harness.specs.datasets import DATASETS, Facts
+from harness.specs.datasets import DATASETS, DatasetFacts
 
 SETS = ("food101", "birdsnap", "sun397", "cars", "aircraft", "dtd", "pets", "caltech101", "flowers")
 RANDOM = ("birdsnap", "cars")  # in these datasets, the held-out images are selected without regard to classes
 COUNTS = {"train": 4, "valid": 2, "test": 3}  # number of images per class in each split
 
 
-def _facts(name: str) -> Facts:
+def _facts(name: str) -> DatasetFacts:
     facts = DATASETS[f"{name}-stand-in"]
     return replace(facts, **{f"{split}_images": facts.classes * each for split, each in COUNTS.items()})
 
@@ -62,7 +62,7 @@ def _write(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-def _refused(name: str, root: Path, words: str, facts: Facts | None = None) -> None:
+def _refused(name: str, root: Path, words: str, facts: DatasetFacts | None = None) -> None:
     with pytest.raises(DataError, match=words) as caught:
         READERS[name].read(root, facts or _facts(name))
     assert "\n" not in str(caught.value)

@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.evaluation.logistic_regression.losses import EachOfMany, Loss, OneOfMany
-from harness.evaluation.logistic_regression.solver import Fit, fit_path
+from harness.evaluation.logistic_regression.losses import ConvexLoss, SigmoidLoss, SoftmaxLoss
+from harness.evaluation.logistic_regression.solver import LogisticFit, fit_regularisation_path
 from tests.support.sklearn_solver import fit_path_sklearn
 
-Solver = Callable[[Tensor, Tensor, int, Sequence[float]], list[Fit]]
+Solver = Callable[[Tensor, Tensor, int, Sequence[float]], list[LogisticFit]]
 STRENGTHS = (1e3, 1.0, 1e-2, 1e-6)
 
 
@@ -48,7 +48,7 @@ def objective(features: Tensor, labels: Tensor, strength: float, weight: Tensor,
     return loss + strength / 2 * weight.square().sum()
 
 
-def gradients(features: Tensor, labels: Tensor, fit: Fit) -> list[Tensor]:
+def gradients(features: Tensor, labels: Tensor, fit: LogisticFit) -> list[Tensor]:
     """Return the gradients of the weights and biases, computed by autograd."""
     parameters = [fit.weight.clone().requires_grad_(), fit.bias.clone().requires_grad_()]
     return list(torch.autograd.grad(objective(features, labels, fit.strength, *parameters), parameters))
@@ -61,7 +61,7 @@ def test_equals_scikit_learn(kind: str) -> None:
     features, labels = drawn(20 if kind == "few images" else 200, 30, classes)
     if kind == "flags":
         labels = flags_of(labels, classes)
-    ours = fit_path(features, labels, classes, STRENGTHS[:3], tolerance=1e-8)
+    ours = fit_regularisation_path(features, labels, classes, STRENGTHS[:3], tolerance=1e-8)
     theirs = fit_path_sklearn(features, labels, classes, STRENGTHS[:3], tolerance=1e-9, iterations=10000)
     for one, other in zip(ours, theirs, strict=True):
         assert one.strength == other.strength
@@ -78,7 +78,7 @@ def test_the_objective_is_the_loss_with_the_penalty(flags: bool) -> None:
     """Check that `objective` is the sum of losses and penalty, and that our minimum is as low as scikit-learn's."""
     features, labels = drawn(100, 40, 4)
     labels = flags_of(labels, 4) if flags else labels
-    ours, theirs = (solver(features, labels, 4, STRENGTHS) for solver in (fit_path, fit_path_sklearn))
+    ours, theirs = (solver(features, labels, 4, STRENGTHS) for solver in (fit_regularisation_path, fit_path_sklearn))
     for one, other in zip(ours, theirs, strict=True):
         for fit in (one, other):
             plain = float(objective(features, labels, fit.strength, fit.weight, fit.bias))
@@ -90,7 +90,7 @@ def test_the_objective_is_the_loss_with_the_penalty(flags: bool) -> None:
 def test_derivatives_equal_autograd(flags: bool) -> None:
     """Check the gradient and the second derivatives of both losses against autograd."""
     _, labels = drawn(40, 2, 5)
-    loss: Loss = EachOfMany(flags_of(labels, 5)) if flags else OneOfMany(labels, 5)
+    loss: ConvexLoss = SigmoidLoss(flags_of(labels, 5)) if flags else SoftmaxLoss(labels, 5)
     generator = torch.Generator().manual_seed(1)
     logits, change = torch.randn(2, 40, 5, dtype=torch.float64, generator=generator)
     target = flags_of(labels, 5) if flags else labels
@@ -123,7 +123,7 @@ def test_the_gradient_is_below_the_tolerance(
     """
     features, labels = drawn(max(images, classes), width, classes, seed)
     labels = flags_of(labels, classes, seed) if flags else labels
-    (fit,) = fit_path(features, labels, classes, [10**exponent], tolerance=1e-6, iterations=50_000)
+    (fit,) = fit_regularisation_path(features, labels, classes, [10**exponent], tolerance=1e-6, iterations=50_000)
     assert fit.converged
     for gradient in gradients(features, labels, fit):
         assert float(gradient.abs().max()) <= 1.01e-6 * len(features)
@@ -134,10 +134,10 @@ def test_a_fit_does_not_depend_on_the_other_strengths(flags: bool) -> None:
     """Check that fits at different regularisation strengths do not affect each other, and keep the requested order."""
     features, labels = drawn(120, 60, 6)
     labels = flags_of(labels, 6) if flags else labels
-    together = fit_path(features, labels, 6, [1e-6, *STRENGTHS])
+    together = fit_regularisation_path(features, labels, 6, [1e-6, *STRENGTHS])
     assert [fit.strength for fit in together] == [1e-6, *STRENGTHS]
     for fit in together:
-        (alone,) = fit_path(features, labels, 6, [fit.strength])
+        (alone,) = fit_regularisation_path(features, labels, 6, [fit.strength])
         assert alone.objective == pytest.approx(fit.objective, rel=1e-6)
 
 
@@ -147,7 +147,7 @@ def test_constant_features_give_the_class_frequencies() -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         for value in (0.0, 1.0, 1e6):
-            for fit in fit_path(torch.full((6, 8), value), labels, 3, STRENGTHS):
+            for fit in fit_regularisation_path(torch.full((6, 8), value), labels, 3, STRENGTHS):
                 chances = (fit.weight.sum(1) * value + fit.bias).softmax(0)
                 torch.testing.assert_close(chances, torch.tensor([3.0, 1.0, 2.0], dtype=torch.float64) / 6)
                 assert float(fit.weight.abs().max()) < 1e-12
@@ -161,7 +161,9 @@ def test_two_scaled_copies_of_a_column_equal_the_column() -> None:
     """
     features, labels = drawn(100, 5, 3)
     copies = torch.cat([features / 2**0.5, features / 2**0.5, torch.full((100, 1), 7.0)], dim=1)
-    for plain, doubled in zip(*(fit_path(x, labels, 3, STRENGTHS) for x in (features, copies)), strict=True):
+    for plain, doubled in zip(
+        *(fit_regularisation_path(x, labels, 3, STRENGTHS) for x in (features, copies)), strict=True
+    ):
         assert doubled.objective == pytest.approx(plain.objective, rel=1e-6)
         torch.testing.assert_close(doubled.weight[:, :5], doubled.weight[:, 5:10], rtol=0, atol=1e-6)
         assert float(doubled.weight[:, 10].abs().max()) < 1e-6
@@ -176,7 +178,9 @@ def test_features_of_very_different_scales(decades: int) -> None:
     """
     features, labels = drawn(150, 13, 4)
     features = features * torch.logspace(-decades, decades, 13, dtype=torch.float64)
-    ours, theirs = (solver(features, labels, 4, STRENGTHS, iterations=200) for solver in (fit_path, fit_path_sklearn))
+    ours, theirs = (
+        solver(features, labels, 4, STRENGTHS, iterations=200) for solver in (fit_regularisation_path, fit_path_sklearn)
+    )
     for one, other in zip(ours, theirs, strict=True):
         assert one.converged or decades == 6
         plain = float(objective(features, labels, one.strength, one.weight, one.bias))
@@ -184,7 +188,7 @@ def test_features_of_very_different_scales(decades: int) -> None:
         assert one.objective <= other.objective * (1 + 1e-6)
 
 
-@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn])
+@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn])
 def test_a_class_without_images_ranks_last(solver: Solver) -> None:
     """Check that a class without images ranks last, has a finite float32 logit, and does not affect other classes."""
     features, labels = drawn(60, 8, 3)
@@ -197,7 +201,7 @@ def test_a_class_without_images_ranks_last(solver: Solver) -> None:
     assert set(logits.topk(3).indices.unique().tolist()) == {0, 2, 3}
 
 
-@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn])
+@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn])
 def test_classes_that_are_in_every_image_or_in_none(solver: Solver) -> None:
     """Check that classes that are in every image or in no image add no loss and do not affect other classes."""
     features, labels = drawn(60, 8, 3)
@@ -212,7 +216,7 @@ def test_classes_that_are_in_every_image_or_in_none(solver: Solver) -> None:
     assert float(fit.bias[4]) < -1e9
 
 
-@pytest.mark.parametrize("solver", [fit_path, fit_path_sklearn])
+@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn])
 def test_a_single_class(solver: Solver) -> None:
     """Check that weights and loss are 0 if there is only one class."""
     (fit,) = solver(drawn(10, 4, 1)[0], torch.full((10,), 1), 3, [1.0])
@@ -225,7 +229,9 @@ def test_float32_features_give_the_same_fit() -> None:
     """Check that float32 features give the same fit as float64 features."""
     features, labels = drawn(100, 10, 3)
     features = features.float()
-    for one, other in zip(*(fit_path(x, labels, 3, STRENGTHS) for x in (features, features.double())), strict=True):
+    for one, other in zip(
+        *(fit_regularisation_path(x, labels, 3, STRENGTHS) for x in (features, features.double())), strict=True
+    ):
         assert one.weight.dtype == torch.float64
         torch.testing.assert_close(one.weight, other.weight, rtol=1e-6, atol=1e-8)
 
@@ -233,7 +239,7 @@ def test_float32_features_give_the_same_fit() -> None:
 def test_equal_input_gives_equal_results() -> None:
     """Check that equal input gives bitwise equal results."""
     features, labels = drawn(200, 50, 7)
-    first, second = (fit_path(features, labels, 7, STRENGTHS) for _ in range(2))
+    first, second = (fit_regularisation_path(features, labels, 7, STRENGTHS) for _ in range(2))
     for one, other in zip(first, second, strict=True):
         assert torch.equal(one.weight, other.weight)
         assert torch.equal(one.bias, other.bias)
@@ -242,9 +248,9 @@ def test_equal_input_gives_equal_results() -> None:
 def test_a_fit_that_does_not_converge_is_marked() -> None:
     """Check that a fit that reaches the limit of iterations is marked as not converged."""
     features, labels = drawn(100, 50, 5)
-    (whole,) = fit_path(features, labels, 5, [1e-4])
-    (stopped,) = fit_path(features, labels, 5, [1e-4], iterations=3)
-    (enough,) = fit_path(features, labels, 5, [1e-4], iterations=whole.iterations)
+    (whole,) = fit_regularisation_path(features, labels, 5, [1e-4])
+    (stopped,) = fit_regularisation_path(features, labels, 5, [1e-4], iterations=3)
+    (enough,) = fit_regularisation_path(features, labels, 5, [1e-4], iterations=whole.iterations)
     assert (stopped.iterations, stopped.converged) == (3, False)
     assert stopped.objective > whole.objective
     assert (enough.iterations, enough.converged) == (whole.iterations, True)
@@ -256,7 +262,7 @@ def test_features_that_are_not_finite_are_refused(value: float) -> None:
     features, labels = drawn(10, 4, 2)
     features[3, 1] = value
     with pytest.raises(ValueError, match="features are not finite"):
-        fit_path(features, labels, 2, [1.0])
+        fit_regularisation_path(features, labels, 2, [1.0])
 
 
 @pytest.mark.parametrize(
@@ -271,4 +277,4 @@ def test_features_that_are_not_finite_are_refused(value: float) -> None:
 def test_invalid_labels_and_strengths_are_refused(labels: Tensor, strength: float, message: str) -> None:
     """Check that labels of unknown classes are refused, and a regularisation strength of 0 too."""
     with pytest.raises(ValueError, match=message):
-        fit_path(torch.ones(3, 2), labels, 2, [strength])
+        fit_regularisation_path(torch.ones(3, 2), labels, 2, [strength])

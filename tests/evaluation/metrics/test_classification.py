@@ -26,7 +26,7 @@ def test_accuracies_equal_scikit_learns(seed: int, classes: int, images: int) ->
     generator = np.random.default_rng(seed)
     logits = generator.normal(size=(3, images, classes))
     labels = generator.integers(0, classes, images)
-    counted = classification.tally("class", 3, images, classes, CPU)
+    counted = classification.new_tally("class", 3, images, classes, CPU)
     for rows in torch.arange(images).split(7):
         counted.add(rows, torch.from_numpy(logits)[:, rows], torch.from_numpy(labels)[rows])
     for head, found in enumerate(counted.results()):
@@ -49,7 +49,7 @@ def test_equal_means_are_equal_numbers() -> None:
         for each in range(3):
             said[10 * each : 10 * each + right[each]] = each
         named.append(torch.nn.functional.one_hot(said, 3))
-    counted = classification.tally("class", 2, 30, 3, CPU)
+    counted = classification.new_tally("class", 2, 30, 3, CPU)
     counted.add(torch.arange(30), torch.stack(named).double(), labels)
     assert [found["mean_per_class"] for found in counted.results()] == [20.0, 20.0]
     assert 0.1 + 0.2 + 0.3 != 0.3 + 0.2 + 0.1
@@ -58,7 +58,7 @@ def test_equal_means_are_equal_numbers() -> None:
 def test_fewer_than_five_classes() -> None:
     """Check that every top-5 prediction is correct if there are only three classes."""
     logits, labels = torch.randn(7, 3), torch.tensor([0, 1, 2, 0, 1, 2, 0])
-    assert classification.hits(logits, labels)[:, 1].all()
+    assert classification.top_k_hits(logits, labels)[:, 1].all()
 
 
 @pytest.mark.parametrize("value", [torch.nan, torch.inf, -torch.inf])
@@ -69,7 +69,7 @@ def test_logits_that_are_not_finite_score_0(value: float) -> None:
     for place in range(6):
         bad = good.clone()
         bad[:, place] = value
-        of_bad, of_good = classification.hits(torch.stack([bad, good]), labels)
+        of_bad, of_good = classification.top_k_hits(torch.stack([bad, good]), labels)
         assert not of_bad.any()
         assert of_good[:, 0].all()
         flags = torch.full((6, 6), ABSENT, dtype=torch.int8).fill_diagonal_(PRESENT)

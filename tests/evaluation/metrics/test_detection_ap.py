@@ -13,7 +13,7 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.storage.targets import ABSENT, DIFFICULT, NUMBERS_PER_BOX, PRESENT
-from harness.evaluation.metrics.detection_ap import BoxTally, judge
+from harness.evaluation.metrics.detection_ap import DetectionTally, match_detections
 from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")
@@ -24,13 +24,13 @@ Image = tuple[list[tuple[Box, float, int]], list[tuple[Box, int, int]]]
 
 def scored(images: list[Image], classes: int, order: list[int] | None = None) -> float:
     """Return the AP50 of images that are added in the given order."""
-    tally = BoxTally(len(images), 8, classes, CPU)
+    tally = DetectionTally(len(images), 8, classes, CPU)
     for row in order or range(len(images)):
         add(tally, row, images[row])
     return tally.results()["ap50"]
 
 
-def add(tally: BoxTally, row: int, image: Image) -> None:
+def add(tally: DetectionTally, row: int, image: Image) -> None:
     """Add the detections and objects of one image to the tally that computes AP50."""
     found, objects = image
     tally.add(row, *tensors(found), truth(objects))
@@ -156,15 +156,15 @@ def test_verdicts_on_single_detections() -> None:
         ([], []),
     ]
     for found, verdicts in cases:
-        assert judge(*tensors(found), objects).tolist() == verdicts
-        assert judge(*tensors(found), objects[:0]).tolist() == [ABSENT] * len(found)
+        assert match_detections(*tensors(found), objects).tolist() == verdicts
+        assert match_detections(*tensors(found), objects[:0]).tolist() == [ABSENT] * len(found)
 
 
 def test_a_detection_is_compared_with_the_nearest_object_only() -> None:
     """Check that a detection is only compared with the object that it overlaps most, as in VOC's development kit."""
     free: Box = (0, 0, 10, 8)
     found = [(ONE, 0.9, 0), (ONE, 0.8, 0)]
-    assert judge(*tensors(found), truth([(ONE, 0, 0), (free, 0, 0)])).tolist() == [PRESENT, ABSENT]
+    assert match_detections(*tensors(found), truth([(ONE, 0, 0), (free, 0, 0)])).tolist() == [PRESENT, ABSENT]
 
 
 def test_no_detections_and_no_objects() -> None:
@@ -195,7 +195,7 @@ def test_two_ranks_give_the_score_of_one(monkeypatch: pytest.MonkeyPatch) -> Non
         ([(LESS, 0.9, 0)], [(ONE, 0, 0)]),
         ([(ONE, 0.5, 0), (FAR, 0.9, 1)], [(ONE, 0, 0), (FAR, 1, 0)]),
     ]
-    mine, other = BoxTally(3, 8, 2, CPU), BoxTally(3, 8, 2, CPU)
+    mine, other = DetectionTally(3, 8, 2, CPU), DetectionTally(3, 8, 2, CPU)
     add(mine, 1, images[1])
     for row in (0, 2):
         add(other, row, images[row])

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.storage.targets import VOID
-from harness.evaluation.metrics.mean_iou import MaskTally
+from harness.evaluation.metrics.mean_iou import IouTally
 from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")
@@ -25,7 +25,7 @@ def one_hot(said: Tensor, classes: int) -> Tensor:
 
 def scored(logits: Tensor, masks: Tensor) -> float:
     """Return the mean IoU after all images have been added in a single call."""
-    tally = MaskTally(logits.shape[1], CPU)
+    tally = IouTally(logits.shape[1], CPU)
     tally.add(logits, masks)
     return tally.results()["miou"]
 
@@ -64,11 +64,11 @@ def test_the_order_of_images_and_the_ranks_have_no_effect(monkeypatch: pytest.Mo
     generator = torch.Generator().manual_seed(0)
     logits = torch.randn(4, 3, 5, 6, generator=generator)
     masks = torch.randint(0, 3, (4, 5, 6), generator=generator, dtype=torch.uint8)
-    tally = MaskTally(3, CPU)
+    tally = IouTally(3, CPU)
     for image in (2, 0, 3, 1):
         tally.add(logits[image : image + 1], masks[image : image + 1])
     assert tally.results() == {"miou": scored(logits, masks)}
-    mine, other = MaskTally(3, CPU), MaskTally(3, CPU)
+    mine, other = IouTally(3, CPU), IouTally(3, CPU)
     mine.add(logits[:1], masks[:1])
     other.add(logits[1:], masks[1:])
     monkeypatch.setattr(Ranks, "total", lambda _, counts: counts + other._pixels)

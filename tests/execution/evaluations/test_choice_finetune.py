@@ -15,16 +15,16 @@ import torch
 
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.evaluation.finetune import Finetuning, logits
+from harness.evaluation.finetune import Finetuning, predict_logits
 from harness.evaluation.scorer import Scorer
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.run import execute
-from harness.specs.choice import Choice
+from harness.execution.run import execute_run
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FinetuneData
-from harness.specs.finetune import Finetune
-from harness.specs.untrained import RandomEncoder
+from harness.specs.evaluation_data import RandomCropData
+from harness.specs.finetune import FinetuneSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
@@ -33,7 +33,7 @@ from harness.training.distributed import Ranks
 from tests.support.ranks import on_two_ranks
 
 CPU = torch.device("cpu")
-SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
+SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
 STEPS, BATCH = 8, 32
 CLASSES = ("digits", "pets-stand-in")
 FLAGS = "voc2007-stand-in"
@@ -57,7 +57,7 @@ class Cell(NamedTuple):
     def choose(self, data: Path, **changes: Any) -> Record:
         """Select, retrain and test the best fine-tuning; return the record of this run."""
         place = RunContext(runs=str(self.runs.path), data=str(data), commit="test", checkpoint_seconds=0.0)
-        return execute(self.choice, replace(place, **changes))
+        return execute_run(self.choice, replace(place, **changes))
 
     def curve(self) -> list[tuple[int, dict[str, float]]]:
         """Return the metrics that the retraining reported, by step."""
@@ -67,9 +67,9 @@ class Cell(NamedTuple):
         ]
 
 
-def candidates(dataset: str, subject: str) -> tuple[Finetune, ...]:
+def candidates(dataset: str, subject: str) -> tuple[FinetuneSpec, ...]:
     """Return fine-tunings with several learning rates and weight decays, the first of which diverges."""
-    data = FinetuneData(
+    data = RandomCropData(
         dataset=dataset,
         train="train",
         select="valid",
@@ -79,7 +79,7 @@ def candidates(dataset: str, subject: str) -> tuple[Finetune, ...]:
         flip=0.5,
         **DATASETS[dataset].identity(),
     )
-    first = Finetune(
+    first = FinetuneSpec(
         kind="finetune",
         evaluation_version=1,
         subject=subject,
@@ -104,8 +104,8 @@ def prepared(folder: Path, data: Path, dataset: str) -> Cell:
     subject = write_spec(runs, SUBJECT)
     tried = candidates(dataset, subject)
     place = RunContext(runs=str(runs.path), data=str(data), commit="test")
-    keys = tuple(execute(write_spec(runs, one), place).key for one in tried)
-    choice = Choice(
+    keys = tuple(execute_run(write_spec(runs, one), place).key for one in tried)
+    choice = ChoiceSpec(
         kind="choice",
         evaluation="transfer",
         evaluation_version=1,
@@ -146,7 +146,7 @@ def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell],
     here = cell(dataset)
     record = here.choose(several)
     spec = read_spec(here.runs, here.choice)
-    assert isinstance(spec, Choice)
+    assert isinstance(spec, ChoiceSpec)
     ended = [here.runs.read(key) for key in spec.candidates]
     scores = [one.results.get(f"finetune.valid.{DATASETS[dataset].metric}") for one in ended if one is not None]
     assert scores[0] is None
@@ -164,7 +164,7 @@ def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell],
 def plainly(here: Cell, data: Path, key: str) -> tuple[dict[str, float], list[float]]:
     """Train a candidate on train and validation data in a simple loop, and return test results and losses."""
     best = read_spec(here.runs, key)
-    assert isinstance(best, Finetune)
+    assert isinstance(best, FinetuneSpec)
     spec, ranks = replace(best, data=replace(best.data, train="train+valid")), Ranks.join(BATCH, BATCH)
     dataset = open_dataset(best.data.dataset, data)
     task = Finetuning(spec, load_encoder(here.runs, best.subject), dataset, ranks)
@@ -174,7 +174,7 @@ def plainly(here: Cell, data: Path, key: str) -> tuple[dict[str, float], list[fl
         losses.append(task.last_metrics()["loss"])
     task.close()
     scorer = Scorer(dataset, best.data.image_size, ranks)
-    return scorer.scores("test", 1, partial(logits, task.network.eval()))[0], losses
+    return scorer.scores("test", 1, partial(predict_logits, task.network.eval()))[0], losses
 
 
 def test_candidates_keep_only_their_records(cell: Callable[[], Cell], several: Path) -> None:

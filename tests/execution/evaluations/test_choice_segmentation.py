@@ -14,12 +14,12 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.segmentation import SegmentationTraining
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.run import execute
-from harness.specs.choice import Choice
+from harness.execution.run import execute_run
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import SceneData
-from harness.specs.segmentation import Segmentation
-from harness.specs.untrained import RandomEncoder
+from harness.specs.evaluation_data import DenseData
+from harness.specs.segmentation import SegmentationSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
@@ -46,9 +46,11 @@ def place(runs: RunsFolder, data: Path) -> RunContext:
 def ready(masks: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
     """Return a folder with finished segmentations, and the key of the run that selects the best of them."""
     runs = RunsFolder(tmp_path_factory.mktemp("ready"))
-    subject = write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3))
-    data = SceneData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity())
-    first = Segmentation(
+    subject = write_spec(
+        runs, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
+    )
+    data = DenseData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity())
+    first = SegmentationSpec(
         kind="segmentation",
         evaluation_version=1,
         subject=subject,
@@ -65,13 +67,13 @@ def ready(masks: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, 
         seed=5,
     )
     tried = [replace(first, learning_rate=rate) for rate in RATES]
-    choice = Choice(
+    choice = ChoiceSpec(
         kind="choice",
         evaluation="segmentation",
         evaluation_version=1,
         subject=subject,
         data=data,
-        candidates=tuple(execute(write_spec(runs, one), place(runs, masks)).key for one in tried),
+        candidates=tuple(execute_run(write_spec(runs, one), place(runs, masks)).key for one in tried),
         retrain="train+valid",
     )
     return runs.path, write_spec(runs, choice)
@@ -87,7 +89,7 @@ def runs(ready: tuple[Path, str], tmp_path: Path) -> RunsFolder:
 def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
     """Train a candidate on train and validation data in a simple loop, and return its test results."""
     best = read_spec(runs, key)
-    assert isinstance(best, Segmentation)
+    assert isinstance(best, SegmentationSpec)
     spec, ranks = replace(best, data=replace(best.data, train="train+valid")), Ranks.join(BATCH, BATCH)
     dataset = open_dataset(NAME, masks)
     task = SegmentationTraining(spec, load_encoder(runs, best.subject), dataset, ranks)
@@ -99,9 +101,9 @@ def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
 
 def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: RunsFolder, masks: Path) -> None:
     """Check that the candidate with the best held-out mean IoU is retrained on train+valid and tested (Table 4a)."""
-    record = execute(ready[1], place(runs, masks))
+    record = execute_run(ready[1], place(runs, masks))
     spec = read_spec(runs, ready[1])
-    assert isinstance(spec, Choice)
+    assert isinstance(spec, ChoiceSpec)
     ended = [runs.read(key) for key in spec.candidates]
     assert [one.state for one in ended if one] == ["diverged", "done", "done"]
     scores = [one.results.get("segmentation.valid.miou") for one in ended if one]
@@ -134,7 +136,7 @@ def test_a_killed_choice_gives_the_same_results(
         raise KeyboardInterrupt
 
     def chosen() -> Record:
-        return execute(ready[1], place(runs, masks))
+        return execute_run(ready[1], place(runs, masks))
 
     with monkeypatch.context() as patch:
         patch.setattr(SegmentationTraining, "update", update)
@@ -145,6 +147,6 @@ def test_a_killed_choice_gives_the_same_results(
     assert (runs.attempt_folder(ready[1]) / "selection.json").exists()
     record = chosen()
     spec = read_spec(runs, ready[1])
-    assert isinstance(spec, Choice)
+    assert isinstance(spec, ChoiceSpec)
     (best,) = (key for key in spec.candidates if str(record.selection["chosen"]).endswith(key))
     assert record.results == {"segmentation.miou": plainly(runs, masks, best)["miou"]}

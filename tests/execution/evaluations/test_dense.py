@@ -11,32 +11,34 @@ import pytest
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.planning.cost_model import MachineSpeeds
 from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan, read_status
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.candidate import CandidateSpec
-from harness.specs.depth import Depth
-from harness.specs.detection import Detection
+from harness.specs.depth import DepthSpec
+from harness.specs.detection import DetectionSpec
 from harness.specs.run_key import run_key
-from harness.specs.segmentation import Segmentation
-from harness.specs.untrained import RandomEncoder
+from harness.specs.segmentation import SegmentationSpec
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 pytestmark = pytest.mark.timeout(180)
-SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
 SMALL = {"subject": run_key(SUBJECT), "steps": 3, "batch": 2}
 
 
-def ended(runs: RunsFolder, place: RunContext, data: Path, spec: Detection | Depth | Segmentation) -> Record:
+def ended(
+    runs: RunsFolder, place: RunContext, data: Path, spec: DetectionSpec | DepthSpec | SegmentationSpec
+) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     prepare_dataset(spec.data.dataset, data, lambda _: None)
     write_spec(runs, SUBJECT)
-    return execute(write_spec(runs, spec), place)
+    return execute_run(write_spec(runs, spec), place)
 
 
 def printed(table: str, cell: str) -> set[str]:
@@ -46,7 +48,7 @@ def printed(table: str, cell: str) -> set[str]:
     return set(layout.group_metrics(group))
 
 
-def check_tested_once(runs: RunsFolder, record: Record, spec: Detection | Depth) -> None:
+def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | DepthSpec) -> None:
     """Check that a run compared no alternative settings, made all updates, and left no checkpoint."""
     folder = runs.attempt_folder(record.key)
     assert (record.state, record.kind, record.cost["updates"]) == ("done", spec.kind, 3)
@@ -59,7 +61,7 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: Detection | Depth)
 def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a detection run uses the test images once, and reports the metric that Table 4a prints."""
     spec = expand_table("4a", "laptop", 1, "byol_detection").members[0].evaluation
-    assert isinstance(spec, Detection)
+    assert isinstance(spec, DetectionSpec)
     small = replace(spec, **SMALL, samples=8, warmup_steps=0)
     record = ended(runs, place, data, small)
     check_tested_once(runs, record, small)
@@ -70,7 +72,7 @@ def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: Run
 def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that depth estimation uses the test images once, and reports the five metrics that Table 4b prints."""
     spec = expand_table("4b", "laptop", 1, "byol").members[0].evaluation
-    assert isinstance(spec, Depth)
+    assert isinstance(spec, DepthSpec)
     small = replace(spec, **SMALL)
     record = ended(runs, place, data, small)
     check_tested_once(runs, record, small)
@@ -81,7 +83,7 @@ def test_a_diverged_segmentation_does_not_delay_the_choice(runs: RunsFolder, pla
     """Check that a segmentation that diverges counts as ended, so that the best of the others can be selected."""
     member = expand_table("4a", "laptop", 1, "byol_segmentation").members[0]
     one = member.candidates[0]
-    assert isinstance(one, Segmentation)
+    assert isinstance(one, SegmentationSpec)
     wild = replace(one, **SMALL, learning_rate=1e30, crop=17)
     record = ended(runs, place, data, wild)
     assert record.state == "diverged"
@@ -107,5 +109,5 @@ def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
     }
     assert all(kinds[number - 2 : number] == ["segmentation"] * 2 for number in range(12) if kinds[number] == "choice")
     for run in plan.runs:
-        if isinstance(run.spec, Segmentation | Detection | Depth):
+        if isinstance(run.spec, SegmentationSpec | DetectionSpec | DepthSpec):
             assert run.spec.updates == run.spec.steps

@@ -8,12 +8,12 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.planning.cost_model import MachineSpeeds, estimate_cost
 from harness.planning.machines import find_machine
 from harness.planning.memory_model import peak_gpu_bytes
-from harness.specs.knn import Knn
-from harness.specs.pretraining import Pretrain
+from harness.specs.knn import KnnSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
@@ -37,7 +37,7 @@ def _table(own_checkout: Path) -> None:
 def test_the_cost_at_the_papers_scale() -> None:
     """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
     (member,) = expand_table("neighbours", "imagenet", cell="byol").members
-    assert isinstance(member.subject, Pretrain)
+    assert isinstance(member.subject, PretrainSpec)
     scale = MachineSpeeds(find_machine("a100", "here"))
     pretraining, evaluation = (estimate_cost(spec, member.specs, scale) for spec in (member.subject, member.evaluation))
     assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
@@ -48,10 +48,10 @@ def test_the_cost_at_the_papers_scale() -> None:
 def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> None:
     """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
     (member,) = expand_table("neighbours", "laptop", cell="random").members
-    assert isinstance(member.evaluation, Knn)
+    assert isinstance(member.evaluation, KnnSpec)
     write_spec(runs, member.subject)
     key = write_spec(runs, member.evaluation)
-    record = execute(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
     assert (record.state, record.kind, key) == ("done", "knn", member.evaluation_key)
     assert 50 < record.results["knn_imagenet.top1"] < record.results["knn_imagenet.top5"] <= 100
     assert record.selection["candidates"] == ["neighbours=20", "neighbours=200"]

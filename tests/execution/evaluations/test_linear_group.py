@@ -20,14 +20,14 @@ from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.seal import Seal, Selection
 from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
 from harness.planning.machines import find_machine
 from harness.planning.throughput import device_seconds
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.attempt import begin_attempt
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
@@ -41,25 +41,25 @@ UPDATES, BATCH = 17, 64
 
 
 @pytest.fixture
-def plain(tiny: tuple[Pretrain, Linear]) -> Linear:
+def plain(tiny: tuple[PretrainSpec, LinearSpec]) -> LinearSpec:
     """Return a linear evaluation of an untrained encoder, 1 epoch long."""
-    encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     return replace(tiny[1], subject=run_key(encoder))
 
 
 @pytest.fixture
-def clipped(plain: Linear) -> Linear:
+def clipped(plain: LinearSpec) -> LinearSpec:
     """Return an evaluation that differs from `plain` only in loss and learning rates, so both can train together."""
     return replace(plain, logit_clip=2.0, logit_penalty=0.05, learning_rates=(1.0, 0.1))
 
 
 @pytest.fixture
-def alone(runs: RunsFolder, place: RunContext) -> Callable[[Linear], Record]:
+def alone(runs: RunsFolder, place: RunContext) -> Callable[[LinearSpec], Record]:
     """Return a function that executes an evaluation by itself, in a separate folder of runs."""
 
-    def run(spec: Linear) -> Record:
+    def run(spec: LinearSpec) -> Record:
         elsewhere = replace(place, runs=str(runs.path.with_name("alone")))
-        return execute(put(RunsFolder(runs.path.with_name("alone")), spec), elsewhere)
+        return execute_run(put(RunsFolder(runs.path.with_name("alone")), spec), elsewhere)
 
     return run
 
@@ -78,9 +78,9 @@ def images(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return seen
 
 
-def put(runs: RunsFolder, spec: Linear) -> str:
+def put(runs: RunsFolder, spec: LinearSpec) -> str:
     """Write the specs of an evaluation and of its encoder where a worker looks for them; return its run key."""
-    write_spec(runs, RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0))
+    write_spec(runs, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0))
     return write_spec(runs, spec)
 
 
@@ -107,7 +107,7 @@ def layers(runs: RunsFolder, key: str) -> Any:
     return torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()), weights_only=True)
 
 
-def check(runs: RunsFolder, spec: Linear, alone: Callable[[Linear], Record | None]) -> None:
+def check(runs: RunsFolder, spec: LinearSpec, alone: Callable[[LinearSpec], Record | None]) -> None:
     """Check that a run has the same results, metrics and weights as a separate, uninterrupted run of the same spec."""
     expected, found = alone(spec), runs.read(run_key(spec))
     other = RunsFolder(runs.path.with_name("alone"))
@@ -122,14 +122,14 @@ def check(runs: RunsFolder, spec: Linear, alone: Callable[[Linear], Record | Non
 def test_two_evaluations_together_equal_separate_runs(
     runs: RunsFolder,
     place: RunContext,
-    plain: Linear,
-    clipped: Linear,
-    alone: Callable[[Linear], Record],
+    plain: LinearSpec,
+    clipped: LinearSpec,
+    alone: Callable[[LinearSpec], Record],
     images: list[int],
 ) -> None:
     """Check that two evaluations trained together give the results of separate runs, with fewer encoder calls."""
     first, second = put(runs, plain), put(runs, clipped)
-    record = execute(first, place, [second])
+    record = execute_run(first, place, [second])
     assert record == runs.read(first)
     together_images = sum(images)
     images.clear()
@@ -137,15 +137,15 @@ def test_two_evaluations_together_equal_separate_runs(
         check(runs, spec, alone)
     assert together_images == sum(images) - UPDATES * BATCH
     assert runs.read(second) is not None
-    assert execute(second, place) == runs.read(second), "a finished evaluation must not be repeated"
+    assert execute_run(second, place) == runs.read(second), "a finished evaluation must not be repeated"
 
 
 def test_each_evaluation_records_its_own_choice(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
     """Check that each of two jointly trained evaluations chooses only among the learning rates of its own spec."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     for key, spec in zip(keys, (plain, clipped), strict=True):
         record = runs.read(key)
         assert record is not None
@@ -154,7 +154,7 @@ def test_each_evaluation_records_its_own_choice(
 
 
 def test_the_shared_encoder_is_compiled_once(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the shared encoder is compiled once, because each copy would cost memory and minutes."""
     compiled: list[ResNet] = []
@@ -166,22 +166,24 @@ def test_the_shared_encoder_is_compiled_once(
     monkeypatch.setattr(evaluate, "all_ranks_can_compile", lambda *_: True)
     monkeypatch.setattr(evaluate, "compile_encoder", compile_encoder)
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    assert execute(keys[0], place, keys[1:]).state == "done"
+    assert execute_run(keys[0], place, keys[1:]).state == "done"
     assert len(compiled) == 1
 
 
-def rank_main(_rank: int, place: RunContext, specs: list[Linear]) -> None:
+def rank_main(_rank: int, place: RunContext, specs: list[LinearSpec]) -> None:
     """Train all evaluations together, and then each one separately, as one of the two ranks that share the work."""
     keys = [run_key(spec) for spec in specs]
     # this process has no pytest fixtures, so it must itself prevent the deletion of checkpoints
     with mock.patch.object(active_run, "delete_checkpoints"):
-        execute(keys[0], place, keys[1:])
+        execute_run(keys[0], place, keys[1:])
         for key in keys:
-            execute(key, replace(place, runs=str(Path(place.runs).with_name("alone"))))
+            execute_run(key, replace(place, runs=str(Path(place.runs).with_name("alone"))))
 
 
 @pytest.mark.slow
-def test_three_evaluations_on_two_ranks(runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear) -> None:
+def test_three_evaluations_on_two_ranks(
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
+) -> None:
     """Check that three evaluations on two ranks, one of which diverges, give the results of separate runs."""
     specs = [plain, replace(plain, learning_rates=(1e38,)), clipped]
     other = RunsFolder(runs.path.with_name("alone"))
@@ -197,13 +199,18 @@ def test_three_evaluations_on_two_ranks(runs: RunsFolder, place: RunContext, pla
 
 @pytest.mark.parametrize("leads", [True, False], ids=["the first one", "its companion"])
 def test_a_diverged_evaluation_does_not_affect_the_other(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], leads: bool
+    runs: RunsFolder,
+    place: RunContext,
+    plain: LinearSpec,
+    clipped: LinearSpec,
+    alone: Callable[[LinearSpec], Record],
+    leads: bool,
 ) -> None:
     """Check that if one of two jointly trained evaluations diverges, the other gives the results of a separate run."""
     wild = replace(plain, learning_rates=(1e38, 2e38))
     order = (wild, clipped) if leads else (clipped, wild)
     keys = [put(runs, spec) for spec in order]
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     check(runs, clipped, alone)
     expected, found = alone(wild), runs.read(run_key(wild))
     assert found is not None
@@ -212,12 +219,12 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
 
 
 def test_the_pass_ends_if_all_evaluations_diverge(
-    runs: RunsFolder, place: RunContext, plain: Linear, images: list[int]
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, images: list[int]
 ) -> None:
     """Check that no more images are encoded after all evaluations have diverged."""
     wild = [replace(plain, learning_rates=(1e38,), logit_penalty=penalty) for penalty in (0.0, 0.1)]
     keys = [put(runs, spec) for spec in wild]
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["diverged", "diverged"]
     assert sum(images) < UPDATES * BATCH
 
@@ -228,7 +235,7 @@ class Killed(BaseException):
 
 @pytest.fixture
 def interrupted(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> list[str]:
     """Return the keys of two evaluations that were killed together in the middle of training."""
     keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.update
@@ -241,19 +248,19 @@ def interrupted(
     with monkeypatch.context() as patch:
         patch.setattr(LinearEvaluation, "update", update)
         with pytest.raises(Killed):
-            execute(keys[0], replace(place, checkpoint_seconds=0.0), keys[1:])
+            execute_run(keys[0], replace(place, checkpoint_seconds=0.0), keys[1:])
     return keys
 
 
 @pytest.mark.parametrize("leader", [0, 1])
 def test_evaluations_that_were_killed_together_resume_together(
-    runs: RunsFolder, place: RunContext, interrupted: list[str], alone: Callable[[Linear], Record], images: list[int],
-    plain: Linear, clipped: Linear, leader: int,
+    runs: RunsFolder, place: RunContext, interrupted: list[str], alone: Callable[[LinearSpec], Record], images: list[int],
+    plain: LinearSpec, clipped: LinearSpec, leader: int,
 ) -> None:  # fmt: skip
     """Check that two evaluations killed together resume together, and share one encoding of each remaining image."""
     at, its = (layers(runs, key)["step"] for key in interrupted)
     assert 0 < at == its
-    execute(interrupted[leader], place, [interrupted[1 - leader]])
+    execute_run(interrupted[leader], place, [interrupted[1 - leader]])
     assert images.count(BATCH) == UPDATES - at
     for spec in (plain, clipped):
         check(runs, spec, alone)
@@ -263,19 +270,19 @@ def test_each_interrupted_evaluation_can_resume_alone(
     runs: RunsFolder,
     place: RunContext,
     interrupted: list[str],
-    alone: Callable[[Linear], Record],
-    plain: Linear,
-    clipped: Linear,
+    alone: Callable[[LinearSpec], Record],
+    plain: LinearSpec,
+    clipped: LinearSpec,
 ) -> None:
     """Check that either of two interrupted evaluations can resume alone, from its own checkpoint."""
     for key in reversed(interrupted):
-        execute(key, place)
+        execute_run(key, place)
     for spec in (plain, clipped):
         check(runs, spec, alone)
 
 
 def test_an_evaluation_killed_before_its_record_was_written(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record], images: list[int],
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record], images: list[int],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # fmt: skip
     """Check that an evaluation killed before its record was written is scored from its last checkpoint."""
@@ -289,44 +296,44 @@ def test_an_evaluation_killed_before_its_record_was_written(
     with monkeypatch.context() as patch:
         patch.setattr(LinearEvaluation, "score", score)
         with pytest.raises(Killed):
-            execute(keys[0], place, keys[1:])
+            execute_run(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "running"]
     images.clear()
-    execute(keys[1], place, keys[:1])
+    execute_run(keys[1], place, keys[:1])
     assert BATCH not in images
     for spec in (plain, clipped):
         check(runs, spec, alone)
 
 
 def test_an_error_in_scoring_fails_one_evaluation_only(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
     """Check that if scoring one of two jointly trained evaluations fails, the other evaluation still finishes."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
     with pytest.raises(RuntimeError, match="among other candidates"):
-        execute(keys[0], place, keys[1:])
+        execute_run(keys[0], place, keys[1:])
     records = [runs.read(key) for key in keys]
     assert [getattr(record, "state", None) for record in records] == ["done", "failed"]
     assert "among other candidates" in str(getattr(records[1], "error", None))
-    assert execute(keys[0], place, keys[1:]) == records[0], "a retry must find the other evaluation done"
+    assert execute_run(keys[0], place, keys[1:]) == records[0], "a retry must find the other evaluation done"
 
 
 def test_an_error_in_the_shared_pass_is_recorded_for_all(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that an error in the joint training of two evaluations is in both records, and that a retry trains both."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     with monkeypatch.context() as patch:
         patch.setattr(evaluate, "load_encoder", lambda *_: (_ for _ in ()).throw(FileNotFoundError("no encoder")))
         with pytest.raises(FileNotFoundError):
-            execute(keys[0], place, keys[1:])
+            execute_run(keys[0], place, keys[1:])
     for key in keys:
         record = runs.read(key)
         assert record is not None
         assert (record.state, record.error) == ("failed", "FileNotFoundError: no encoder")
         assert "load_encoder" in (runs.attempt_folder(key) / "traceback.txt").read_text()
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "done"]
 
 
@@ -336,12 +343,12 @@ def in_other_hands(runs: RunsFolder, key: str, place: RunContext) -> None:
 
 
 def done(runs: RunsFolder, key: str, place: RunContext) -> None:
-    execute(key, place)
+    execute_run(key, place)
 
 
 def further(runs: RunsFolder, key: str, place: RunContext) -> None:
     """Execute a run, then set its record back to `running`, as if it was killed before it wrote its final record."""
-    execute(key, place)
+    execute_run(key, place)
     record = runs.read(key)
     assert record is not None
     runs.write(replace(record, state="running"))
@@ -355,49 +362,49 @@ def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
 def test_which_companions_are_left_alone(
     runs: RunsFolder,
     place: RunContext,
-    plain: Linear,
-    clipped: Linear,
+    plain: LinearSpec,
+    clipped: LinearSpec,
     state: Callable[[RunsFolder, str, RunContext], None],
 ) -> None:
     """Check that evaluations are trained separately if one is finished, damaged, further ahead or already running."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     state(runs, keys[1], place)
     files = {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()}
-    record = execute(keys[0], place, keys[1:])
+    record = execute_run(keys[0], place, keys[1:])
     assert record.state == "done"
     assert "companions_worker_s" not in record.cost
     assert {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()} == files
 
 
-def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: RunContext, plain: Linear) -> None:
+def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: RunContext, plain: LinearSpec) -> None:
     """Check that evaluations with different views are not trained together, even if the caller requests it."""
     keys = [put(runs, spec) for spec in (plain, replace(plain, data=replace(plain.data, flip=0.25)))]
-    assert execute(keys[0], place, keys[1:]).state == "done"
+    assert execute_run(keys[0], place, keys[1:]).state == "done"
     assert runs.read(keys[1]) is None
 
 
 def test_a_retired_companion_starts_from_scratch(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, alone: Callable[[Linear], Record]
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:
     """Check that a run removed by `harness retire` keeps its old files when it is trained again with another run."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    before = execute(keys[1], place)
+    before = execute_run(keys[1], place)
     runs.write(replace(before, state="retired", error="a mistake"))
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     assert runs.attempt_folder(keys[1]).name == "attempt-2"
     for spec in (plain, clipped):
         check(runs, spec, alone)
 
 
 def test_the_time_of_a_shared_pass_is_divided(
-    runs: RunsFolder, place: RunContext, plain: Linear, clipped: Linear, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that two jointly trained runs divide the elapsed time, and that each also records the other's share."""
     looks = itertools.count()  # a clock that advances by one second at each reading
     clock = SimpleNamespace(monotonic=lambda: float(next(looks)), time=time.time)
     monkeypatch.setattr(run_observer, "time", clock)
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     first, second = (record for key in keys if (record := runs.read(key)) is not None)
     passed_s = next(looks)
     assert passed_s > 50

@@ -17,14 +17,14 @@ from safetensors.torch import save_file
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import build_encoder
-from harness.execution.run import execute
-from harness.execution.standalone import train
+from harness.execution.run import execute_run
+from harness.execution.standalone import train_spec_file
 from harness.specs.datasets import DATASETS
-from harness.specs.linear import Linear
-from harness.specs.logistic import Logistic, Strengths
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.linear import LinearSpec
+from harness.specs.logistic import LogisticSpec, RegularisationRange
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
@@ -33,18 +33,18 @@ from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import spec_of
 
 pytestmark = pytest.mark.timeout(180)
-SUBJECT = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
 
 
-def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: int = 3) -> Logistic:
+def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: int = 3) -> LogisticSpec:
     """Return the spec of a logistic regression on features of 16-pixel images, with few regularisation strengths."""
-    return spec_of(dataset, DATASETS[dataset], subject, Strengths(count=count, low=1e-1, high=1e3))
+    return spec_of(dataset, DATASETS[dataset], subject, RegularisationRange(count=count, low=1e-1, high=1e3))
 
 
-def ended(runs: RunsFolder, place: RunContext, spec: Logistic) -> Record:
+def ended(runs: RunsFolder, place: RunContext, spec: LogisticSpec) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     write_spec(runs, SUBJECT)
-    return execute(write_spec(runs, spec), place)
+    return execute_run(write_spec(runs, spec), place)
 
 
 def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext) -> None:
@@ -99,14 +99,14 @@ def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext
 
 
 def test_an_encoder_with_nan_weights_has_diverged(
-    runs: RunsFolder, place: RunContext, tiny: tuple[Pretrain, Linear]
+    runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
 ) -> None:
     """Check that the evaluation of an encoder with NaN weights counts as diverged, not as failed."""
     subject = write_spec(runs, tiny[0])
     state = {name: value.contiguous() for name, value in build_encoder(tiny[0]).state_dict().items()}
     state["conv1.weight"].fill_(torch.nan)
     save_file(state, runs.attempt_folder(subject) / "encoder.safetensors")
-    record = execute(write_spec(runs, logistic(subject=subject)), place)
+    record = execute_run(write_spec(runs, logistic(subject=subject)), place)
     assert record.state == "diverged"
     assert "features that are not finite" in str(record.error)
     assert record.results == {}
@@ -118,7 +118,7 @@ def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: 
     spec = logistic(count=60)
     undisturbed = ended(runs, place, spec)
     home, file = tmp_path / "home", tmp_path / "spec.json"
-    file.write_text(json.dumps(plain(spec)))
+    file.write_text(json.dumps(to_json_value(spec)))
     write_spec(RunsFolder(home / "runs"), SUBJECT)
     begun = RunsFolder(home / "runs")
     command = [sys.executable, "-m", "harness", "train", str(file), "--home", str(home), "--data", str(data)]
@@ -130,7 +130,7 @@ def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: 
     assert process.returncode == -signal.SIGKILL
     assert not (begun.attempt_folder(undisturbed.key) / "selection.json").exists()
     assert getattr(begun.read(undisturbed.key), "state", None) == "running"
-    assert train(file, "cpu", 1, home, data) == 0
+    assert train_spec_file(file, "cpu", 1, home, data) == 0
     record = begun.read(undisturbed.key)
     assert record is not None
     assert record.results == undisturbed.results

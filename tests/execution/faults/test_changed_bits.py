@@ -15,15 +15,15 @@ from harness.core.errors import DataError
 from harness.data.storage.beton import Beton
 from harness.execution.context import RunContext
 from harness.execution.encoders import build_encoder
-from harness.execution.run import execute
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.execution.run import execute_run
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import save_encoder
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def test_a_changed_encoder_fails_its_evaluation(runs: RunsFolder, place: RunCont
     flip(encoder, encoder.stat().st_size // 2)
     key = write_spec(runs, tiny[1])
     with pytest.raises(DataError, match=re.escape(f"{encoder} has changed since it was written")):
-        execute(key, place)
+        execute_run(key, place)
     record = runs.read(key)
     assert record is not None
     assert record.state == "failed"
@@ -64,7 +64,7 @@ def test_each_run_of_a_process_checks_the_images(
     """Check that damage is noticed although an earlier run of the same process has found the image intact."""
     file = shutil.copytree(Path(place.data) / "digits", tmp_path / "digits") / "train.beton"
     place = replace(place, data=str(tmp_path))
-    assert execute(write_spec(runs, tiny[1]), place).state == "done"
+    assert execute_run(write_spec(runs, tiny[1]), place).state == "done"
     flip(file, int(Beton(file).starts[0]))
     with pytest.raises(DataError, match=r"train\.beton: these images have changed"):
-        execute(write_spec(runs, replace(tiny[1], epochs=2)), place)
+        execute_run(write_spec(runs, replace(tiny[1], epochs=2)), place)

@@ -24,9 +24,9 @@ import pytest
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution import local_copies, run_observer
 from harness.execution.context import RunContext
-from harness.execution.run import execute
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.execution.run import execute_run
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
@@ -35,7 +35,7 @@ from harness.tracking.spec_file import write_spec
 from tests.support.ranks import quick_start
 from tests.support.runs.small_pretrainings import BYOL, pretrain
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 OPERATIONS = ("fsync", "replace", "rename", "link", "unlink", "mkdir", "rmdir")
 CRASHED = 77  # the exit code of a process that has reached its crash point
 IMAGES, BATCH = 12, 4  # three updates, so that a checkpoint is deleted too
@@ -89,7 +89,7 @@ def outcome(specs: Tiny, place: RunContext) -> list[object]:
     """Execute both runs, and return their results, notes, curves and weights."""
     runs, found = RunsFolder(Path(place.runs)), list[object]()
     for spec in specs:
-        record = execute(write_spec(runs, spec), place)
+        record = execute_run(write_spec(runs, spec), place)
         assert record.state == "done"
         curve = [
             (point.step, point.metrics) for point in MetricLog(runs.attempt_folder(record.key) / "spool.jsonl").read()
@@ -121,7 +121,7 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
         patch.setattr(
             local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=IMAGES)
         )
-        patch.setattr(run_observer, "EVERY_SECONDS", 0.0)  # the operations must not depend on the machine's speed
+        patch.setattr(run_observer, "FILE_INTERVAL_S", 0.0)  # the operations must not depend on the machine's speed
         patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost
         if how == "torn":  # a torn lease names no process, so it has to expire
             patch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)

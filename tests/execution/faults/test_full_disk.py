@@ -13,18 +13,18 @@ import pytest
 from harness.core.errors import ConfigError
 from harness.execution import run
 from harness.execution.context import RunContext
-from harness.execution.run import DiskFullError, execute
+from harness.execution.run import DiskFullError, execute_run
 from harness.execution.run_observer import RunObserver
 from harness.planning.site import check_site_writable, read_site
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import Checkpoints
 from tests.support.small_disk import mount_small_disk
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def fill(folder: Path) -> None:
 def undisturbed(data: Path, tiny: Tiny, tmp_path_factory: pytest.TempPathFactory) -> Record:
     """Return the record of a run that always had enough space."""
     runs = RunsFolder(tmp_path_factory.mktemp("undisturbed"))
-    return execute(write_spec(runs, tiny[0]), RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    return execute_run(write_spec(runs, tiny[0]), RunContext(runs=str(runs.path), data=str(data), commit="test"))
 
 
 @pytest.mark.slow
@@ -74,11 +74,11 @@ def test_a_full_disk(
     else:
         full_before(run, "replace", lambda *_: True)  # the disk is full when the final record is written
     with pytest.raises(DiskFullError, match="no space is left"):
-        execute(key, place)
+        execute_run(key, place)
     monkeypatch.undo()
     assert not list((small / "runs").rglob("*lease*"))
     (small / "filler").unlink()
-    again = execute(key, place)
+    again = execute_run(key, place)
     assert again.state == "done"
     assert again.results == undisturbed.results
     assert not [path for path in (small / "runs").rglob(".*") if path.is_file()], "partial files must be deleted"

@@ -7,18 +7,18 @@ from collections.abc import Callable
 import pytest
 
 from harness.execution.context import RunContext
-from harness.execution.run import execute
+from harness.execution.run import execute_run
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import read_status
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking import attempt
 from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 def test_a_run_of_another_process_is_left_alone(
@@ -28,10 +28,10 @@ def test_a_run_of_another_process_is_left_alone(
     key = write_spec(runs, tiny[0])
     other = hold(key)
     with pytest.raises(RunBusyError):
-        execute(key, place)
+        execute_run(key, place)
     assert runs.attempt_folder(key) == other.folder
     other.release()
-    assert execute(key, place).state == "done"
+    assert execute_run(key, place).state == "done"
     assert not list(runs.run_folder(key).rglob("*lease*")), "the lease must be released"
 
 
@@ -40,9 +40,9 @@ def test_a_finished_run_is_not_repeated(
 ) -> None:
     """Check that a run that another sweep has finished since planning is not executed again."""
     key = write_spec(runs, tiny[0])
-    first = execute(key, place)
-    monkeypatch.setattr("harness.execution.run._work", lambda *_: pytest.fail("the run was executed again"))
-    assert execute(key, place) == first
+    first = execute_run(key, place)
+    monkeypatch.setattr("harness.execution.run._execute_group", lambda *_: pytest.fail("the run was executed again"))
+    assert execute_run(key, place) == first
 
 
 def test_a_process_without_its_run_stops(
@@ -61,7 +61,7 @@ def test_a_process_without_its_run_stops(
 
     monkeypatch.setattr(RunObserver, "report", lose)
     with pytest.raises(TakenOverError):
-        execute(key, place)
+        execute_run(key, place)
     record = runs.read(key)
     assert record is not None
     assert record.state == "running", "only the new owner may write the final record"

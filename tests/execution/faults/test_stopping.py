@@ -16,13 +16,13 @@ import torch.multiprocessing
 
 from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
-from harness.execution.run import execute
-from harness.execution.standalone import train
+from harness.execution.run import execute_run
+from harness.execution.standalone import train_spec_file
 from harness.planning.plan import read_status
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
-from harness.specs.run_key import plain, run_key
-from harness.specs.untrained import RandomEncoder
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -30,7 +30,7 @@ from harness.training.loop import Stopped
 from tests.support.processes import Child
 from tests.support.ranks import on_two_ranks
 
-Tiny = tuple[Pretrain, Linear]
+Tiny = tuple[PretrainSpec, LinearSpec]
 UPDATES, SEEN = 40, 5
 
 
@@ -46,7 +46,7 @@ def checkpoints(folder: Path) -> list[str]:
 def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> None:
     """Check that `harness train` exits with 143 on SIGTERM, and that the run can then be completed."""
     spec = replace(tiny[0], schedule=replace(tiny[0].schedule, epochs=UPDATES // 20))
-    (tmp_path / "spec.json").write_text(json.dumps(plain(spec)))
+    (tmp_path / "spec.json").write_text(json.dumps(to_json_value(spec)))
     runs, key = RunsFolder(tmp_path / "home" / "runs"), run_key(spec)
     words = ["train", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
     command = [sys.executable, "-m", "harness", *words]
@@ -65,8 +65,8 @@ def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> 
     assert read_status(runs, key, spec) == "interrupted"
     assert not list(runs.run_folder(key).rglob("*lease*"))
 
-    assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "home", data) == 0
-    assert train(tmp_path / "spec.json", "cpu", 1, tmp_path / "whole", data) == 0
+    assert train_spec_file(tmp_path / "spec.json", "cpu", 1, tmp_path / "home", data) == 0
+    assert train_spec_file(tmp_path / "spec.json", "cpu", 1, tmp_path / "whole", data) == 0
     undisturbed = RunsFolder(tmp_path / "whole" / "runs")
     record, whole = runs.read(key), undisturbed.read(key)
     assert record is not None
@@ -84,15 +84,15 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
     key, stop = write_spec(runs, tiny[0]), tmp_path / "stop"
     stop.touch()
     with pytest.raises(Stopped) as end:
-        execute(key, replace(place, stop=str(stop), checkpoint_seconds=3600.0))
+        execute_run(key, replace(place, stop=str(stop), checkpoint_seconds=3600.0))
     assert end.value.step == 1
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
     assert read_status(runs, key, tiny[0]) == "interrupted"
     assert not (runs.attempt_folder(key) / "traceback.txt").exists()
     stop.unlink()
-    record = execute(key, replace(place, stop=str(stop)))
+    record = execute_run(key, replace(place, stop=str(stop)))
     other = RunsFolder(tmp_path / "undisturbed")
-    whole = execute(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
+    whole = execute_run(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
     assert (record.state, record.results) == ("done", whole.results)
     assert curve(runs.attempt_folder(key)) == curve(other.attempt_folder(key))
 
@@ -100,7 +100,7 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
 def rank_main(_rank: int, place: RunContext, key: str) -> str:
     """Execute the run on one of two ranks and return the name of the exception that ended it."""
     try:
-        execute(key, place)
+        execute_run(key, place)
     except Exception as error:  # the test checks the type of the exception
         return type(error).__name__
     return "its end"
@@ -109,7 +109,7 @@ def rank_main(_rank: int, place: RunContext, key: str) -> str:
 @pytest.mark.slow
 def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
     """Check that after a stop request rank 0 saves and stops, and the other rank fails at its next collective."""
-    encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     write_spec(runs, encoder)
     spec = replace(tiny[1], subject=run_key(encoder))
     key, stop = write_spec(runs, spec), tmp_path / "stop"
@@ -140,7 +140,7 @@ def test_companions_stop_together(
     runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]
 ) -> None:
     """Check that jointly trained evaluations stop at the same update, and end with the results of separate runs."""
-    encoder = RandomEncoder(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
+    encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     first = replace(tiny[1], subject=run_key(encoder))
     both = (first, replace(first, logit_clip=2.0, logit_penalty=0.05))
     other = RunsFolder(tmp_path / "alone")
@@ -148,13 +148,13 @@ def test_companions_stop_together(
         write_spec(each, encoder)
     keys = [write_spec(runs, spec) for spec in both]
     with pytest.raises(Stopped, match="update 12"):
-        execute(keys[0], place, keys[1:], lambda: asked[0])
+        execute_run(keys[0], place, keys[1:], lambda: asked[0])
     for key, spec in zip(keys, both, strict=True):
         assert checkpoints(runs.attempt_folder(key))[-1] == "checkpoint-000000012.pt"
         assert read_status(runs, key, spec) == "interrupted"
-    execute(keys[0], place, keys[1:])
+    execute_run(keys[0], place, keys[1:])
     for key, spec in zip(keys, both, strict=True):
-        record, alone = runs.read(key), execute(write_spec(other, spec), replace(place, runs=str(other.path)))
+        record, alone = runs.read(key), execute_run(write_spec(other, spec), replace(place, runs=str(other.path)))
         assert record is not None
         assert record.results == alone.results
         last = [torch.load(max((each.attempt_folder(key) / "checkpoints").iterdir())) for each in (runs, other)]

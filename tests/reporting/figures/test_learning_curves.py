@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from harness.config.expand import expand_table
 from harness.reporting.figures.learning_curves import CurveReader, LearningCurve
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from tests.support.generated_results import GeneratedResults, always_done, generated_curve_value, reported_steps
 
 LOSS = "pretrain.loss"
@@ -29,7 +29,7 @@ def test_updates_are_drawn_at_their_epoch() -> None:
     """Check that update k is drawn at epoch k * batch / images."""
     _, curves = _of()
     spec = next(m.subject for m in expand_table("20", "laptop").members if m.cell == "none")
-    assert isinstance(spec, Pretrain)
+    assert isinstance(spec, PretrainSpec)
     images = DATASETS["digits"].train_images + DATASETS["digits"].valid_images
     line = curves.curve("20", "none", LOSS).lines[2]
     wanted = [float(Fraction(step * spec.schedule.update_batch, images)) for step in reported_steps(spec)]

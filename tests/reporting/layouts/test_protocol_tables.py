@@ -8,7 +8,7 @@ from harness.reporting.layouts.protocol_tables import protocol_numbers
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 
 
 def test_the_augmentations_are_those_of_table_6() -> None:
@@ -36,7 +36,7 @@ def test_table_10_shows_only_prepared_datasets() -> None:
 def test_table_6_shows_the_settings_of_the_baseline() -> None:
     """Check that Table 6 shows the augmentation settings with which the BYOL baseline is trained."""
     (member,) = expand_table("5b", "imagenet", 1, "byol").members
-    assert isinstance(member.subject, Pretrain)
+    assert isinstance(member.subject, PretrainSpec)
     first, second = member.subject.data.views.first, member.subject.data.views.second
     told = protocol_numbers("6", "imagenet", PreparedDatasets())
     assert (told["blur", "views.t"], told["blur", "views.t_prime"]) == (first.blur, second.blur) == (1.0, 0.1)

@@ -42,12 +42,12 @@ def test_the_numbers_of_table_5b() -> None:
 def test_the_labels_of_a_row_match_its_objective() -> None:
     """Check that the labels of each row of Table 5b match the loss with which its networks are trained."""
     from harness.config.expand import expand_table  # noqa: PLC0415
-    from harness.specs.pretraining import Pretrain  # noqa: PLC0415
+    from harness.specs.pretraining import PretrainSpec  # noqa: PLC0415
 
     layout = read_table_layout("5b", declared_cell_ids("5b"))
     rows = {row["cell"]: row for row in layout.rows}
     for member in expand_table("5b", "imagenet", 1).members:
-        assert isinstance(member.subject, Pretrain)
+        assert isinstance(member.subject, PretrainSpec)
         objective, row = member.subject.objective, rows[member.cell]
         assert (objective.predictor, objective.target == "ema", objective.beta) == (
             row["predictor"],

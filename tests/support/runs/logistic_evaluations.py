@@ -11,25 +11,29 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.feature_cache import FeatureStore
-from harness.evaluation.logistic import Solver, TransferEvaluation
-from harness.evaluation.logistic_regression.solver import Fit
+from harness.evaluation.feature_cache import FeatureCache
+from harness.evaluation.logistic import LogisticEvaluation, Solver
+from harness.evaluation.logistic_regression.solver import LogisticFit
 from harness.models.resnet import ResNet
-from harness.specs.datasets import Facts
-from harness.specs.evaluation_data import FrozenData
-from harness.specs.logistic import Logistic, Strengths
+from harness.specs.datasets import DatasetFacts
+from harness.specs.evaluation_data import CentreCropData
+from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.training import loop
 from harness.training.distributed import Ranks, world_and_rank
 from tests.support.sklearn_solver import fit_path_sklearn
 
 CPU = torch.device("cpu")
-STRENGTHS = Strengths(count=4, low=1e-2, high=1e4)
+STRENGTHS = RegularisationRange(count=4, low=1e-2, high=1e4)
 
 
-def spec_of(dataset: str, facts: Facts, subject: str = "subject", strengths: Strengths = STRENGTHS) -> Logistic:
+def spec_of(
+    dataset: str, facts: DatasetFacts, subject: str = "subject", strengths: RegularisationRange = STRENGTHS
+) -> LogisticSpec:
     """Return an evaluation by the paper's protocol, but with images of 16 pixels and few regularisation strengths."""
-    data = FrozenData(dataset=dataset, train="train", select="valid", test="test", image_size=16, **facts.identity())
-    return Logistic(
+    data = CentreCropData(
+        dataset=dataset, train="train", select="valid", test="test", image_size=16, **facts.identity()
+    )
+    return LogisticSpec(
         kind="logistic",
         evaluation="transfer",
         evaluation_version=1,
@@ -79,18 +83,20 @@ class Counted:
         self.solver = solver
         self.asked: list[tuple[int, int]] = []
 
-    def __call__(self, values: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]) -> Iterable[Fit]:
+    def __call__(
+        self, values: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]
+    ) -> Iterable[LogisticFit]:
         self.asked.append((len(values), len(strengths)))
         return self.solver(values, labels, classes, strengths)
 
 
 def evaluation(
     dataset: Dataset, folder: Path, solver: Solver = fit_path_sklearn, told: Told | None = None, **changes: Any
-) -> TransferEvaluation:
+) -> LogisticEvaluation:
     """Return the evaluation of an untrained encoder, whose cached features are below `folder`."""
     told = told or Told()
     net = changes.pop("net", None) or encoder()
     ranks = Ranks.split(world_and_rank()[0])
-    store = FeatureStore(folder / "features", net, dataset, 16, ranks, told.note)
+    store = FeatureCache(folder / "features", net, dataset, 16, ranks, told.note)
     spec = replace(spec_of(dataset.manifest.dataset, dataset.facts), **changes)
-    return TransferEvaluation(spec, store, solver, told)
+    return LogisticEvaluation(spec, store, solver, told)

@@ -8,38 +8,38 @@ from typing import Literal
 
 import torch
 
-from harness.evaluation.feature_cache import FeatureStore
+from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import take
+from harness.evaluation.selection import score_only_candidate
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import load_encoder
-from harness.specs.base import Declaration, Evaluation, Spec
-from harness.specs.costs import PARAMETER_BYTES, Costs, Work
+from harness.specs.base import EvaluationConfig, EvaluationSpec, Spec
+from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import FrozenData
+from harness.specs.evaluation_data import CentreCropData
 from harness.tracking.record import Record
 
 
 @dataclass(frozen=True, kw_only=True)
-class NearestMean(Evaluation, Declaration):
+class NearestMean(EvaluationSpec, EvaluationConfig):
     """Classifies the test images by the distance of their features to the mean of each class."""
 
     kind: Literal["nearest_mean"]
     evaluation: str
     evaluation_version: int
     subject: str
-    data: FrozenData
+    data: CentreCropData
 
-    def work(self, costs: Costs, others: Mapping[str, Spec]) -> Work:
+    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         form = self.form(others, self.data.image_size)
         encoder, forward = costs.encoder(form)
         images = sum(DATASETS[self.data.dataset].images(split) for split in (self.data.train, self.data.test))
-        return Work(form, 2.0 * images * forward, PARAMETER_BYTES * images * encoder.features)
+        return Workload(form, 2.0 * images * forward, PARAMETER_BYTES * images * encoder.features)
 
 
 def run_nearest_mean(run: ActiveRun, spec: NearestMean) -> Record:
     encoder, size = load_encoder(run.runs, spec.subject), spec.data.image_size
-    store = FeatureStore(run.folder / "features", encoder, run.dataset, size, run.ranks, run.observer.note)
+    store = FeatureCache(run.folder / "features", encoder, run.dataset, size, run.ranks, run.observer.note)
 
     def score_test_split() -> dict[str, float]:
         for split in (spec.data.train, spec.data.test):
@@ -49,4 +49,4 @@ def run_nearest_mean(run: ActiveRun, spec: NearestMean) -> Record:
         predicted = torch.cdist(test.values, torch.stack(means)).argmin(1)
         return {"top1": 100 * float((predicted == test.labels).double().mean())}
 
-    return run.done(take(spec.evaluation, "top1", score_test_split, Seal(run.folder), run.ranks), {})
+    return run.done(score_only_candidate(spec.evaluation, "top1", score_test_split, Seal(run.folder), run.ranks), {})

@@ -7,14 +7,14 @@ from typing import Any
 
 from harness.config.method_file import read_method_settings
 from harness.specs.own_method import MethodSource
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import pretrain
 
 EXAMPLE_METHODS = {name: CHECKOUT / "examples" / "methods" / f"{name}.py" for name in ("barlow_twins", "vicreg")}
 
 
-def own_method_spec(path: Path, **how: Any) -> Pretrain:
+def own_method_spec(path: Path, **how: Any) -> PretrainSpec:
     """Return a small pretraining with the method in a file; `how` is passed on to `pretrain`."""
     told = {name.removeprefix("objective."): value for name, value in read_method_settings(path, path.name).items()}
     return pretrain({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)

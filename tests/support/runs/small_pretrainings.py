@@ -9,8 +9,8 @@ import torch
 from torch import Tensor
 
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import Data, Model, Objective, OptimizerSpec, Pretrain, Schedule
-from harness.specs.views import View, Views
+from harness.specs.pretraining import ModelSpec, ObjectiveSpec, OptimizerSpec, PretrainData, PretrainSpec, ScheduleSpec
+from harness.specs.views import ViewPair, ViewSpec
 
 SIZE = 16
 IMAGES = 64
@@ -25,7 +25,7 @@ SUPERVISED: dict[str, Any] = {
     "temperature": None,
 }
 SIMCLR: dict[str, Any] = {"predictor": False, "target": "online", "tau_base": None, "beta": 1.0, "temperature": 0.1}
-VIEW = View(
+VIEW = ViewSpec(
     crop_area=(0.4, 1.0),
     flip=0.0,
     jitter=0.8,
@@ -60,7 +60,7 @@ MECHANISMS: dict[str, tuple[dict[str, Any], dict[str, Any], dict[str, Any]]] = {
 }
 
 
-def mechanism(name: str, **how: Any) -> Pretrain:
+def mechanism(name: str, **how: Any) -> PretrainSpec:
     """Return a pretraining with one of the variants in `MECHANISMS`."""
     objective, model, optimizer = MECHANISMS[name]
     spec = pretrain(objective, **how)
@@ -69,38 +69,38 @@ def mechanism(name: str, **how: Any) -> Pretrain:
 
 def pretrain(
     objective: dict[str, Any], *, update: int = 8, statistics: int = 8, epochs: int = 2, precision: Any = None
-) -> Pretrain:
+) -> PretrainSpec:
     """Return a pretraining of the smallest encoder on the dataset `digits`.
 
     The learning rate has no warm-up, so that the first update changes the encoder. The default precision is torch's
     default dtype.
     """
-    return Pretrain(
+    return PretrainSpec(
         kind="pretrain",
         recipe_version=1,
-        data=Data(
+        data=PretrainData(
             dataset="digits",
             split="train+valid",
             image_size=SIZE,
-            views=Views(first=VIEW, second=VIEW),
+            views=ViewPair(first=VIEW, second=VIEW),
             **DATASETS["digits"].identity(),
         ),
-        model=Model(
+        model=ModelSpec(
             encoder="resnet_tiny",
             width=1,
             norm="batch",
             projector=() if objective is SUPERVISED else (32, 16),
             predictor=(32, 16) if objective["predictor"] else None,
         ),
-        objective=Objective(**{"name": "bootstrap", **objective}),
+        objective=ObjectiveSpec(**{"name": "bootstrap", **objective}),
         optimizer=OptimizerSpec(name="lars", base_lr=1.0, weight_decay=1e-6, momentum=0.9, trust=1e-3),
-        schedule=Schedule(epochs=epochs, warmup_epochs=0, update_batch=update, statistics_batch=statistics),
+        schedule=ScheduleSpec(epochs=epochs, warmup_epochs=0, update_batch=update, statistics_batch=statistics),
         seed=0,
         precision=precision or str(torch.get_default_dtype()).removeprefix("torch."),
     )
 
 
-def supervised(**how: Any) -> Pretrain:
+def supervised(**how: Any) -> PretrainSpec:
     """Return a supervised pretraining with SGD."""
     spec = pretrain(SUPERVISED, **how)
     return replace(spec, optimizer=replace(spec.optimizer, name="sgd", weight_decay=1e-2, trust=None))

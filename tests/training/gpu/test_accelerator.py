@@ -20,8 +20,8 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
 from harness.models.norm import set_views_per_batch
 from harness.models.resnet import ResNet
-from harness.specs.linear import Linear
-from harness.specs.pretraining import Pretrain
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.training import invariants
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
@@ -71,7 +71,7 @@ def test_several_arrays_are_copied_in_one_transfer(accelerator: ModuleType) -> N
     assert all(np.array_equal(there[name].cpu().numpy(), array) for name, array in arrays.items())
 
 
-def trained(spec: Pretrain, device: torch.device, updates: int = 2) -> tuple[State, list[float]]:
+def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple[State, list[float]]:
     """Return a pretraining's state after some updates, and the losses of these updates."""
     ranks, plan = Ranks.join(8, 8), Plan(spec, IMAGES)
     state = build_state(spec, device, ranks)
@@ -184,6 +184,6 @@ def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
     """Return a task that trains on scikit-learn's digits, which are kept in the memory of the device."""
     if name == "linear":
         spec = expand_table("5b", "laptop", 1, "byol").members[0].evaluation
-        assert isinstance(spec, Linear)
+        assert isinstance(spec, LinearSpec)
         return LinearEvaluation(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
     return pretraining_task(pretrain(BYOL) if name == "pretrain" else supervised(), digits, Ranks.join(8, 8, device))

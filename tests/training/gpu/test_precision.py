@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training import precision
 from harness.training.distributed import Ranks
 from harness.training.precision import prepare_device
@@ -27,7 +27,7 @@ SPECS = {"byol": pretrain(BYOL), "simclr": pretrain(SIMCLR), **{name: mechanism(
 LOSS, DIRECTION = 0.1, 0.93
 
 
-def loss_and_gradient(state: State, spec: Pretrain) -> tuple[Tensor, Tensor]:
+def loss_and_gradient(state: State, spec: PretrainSpec) -> tuple[Tensor, Tensor]:
     """Return the loss and the gradient of eight images that share batch-norm statistics."""
     first, second = (view.float() for view in noise(8))
     loss, _ = group_loss(state, spec, first, second, Ranks.join(8, 8))

@@ -17,7 +17,7 @@ from torch.nn import functional as F
 from harness.models.norm import BatchNorm
 from harness.models.resnet import enable_recomputation
 from harness.specs.base import Precision
-from harness.specs.pretraining import Pretrain
+from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.precision import autocast_networks
@@ -47,7 +47,7 @@ FLOAT32 = 1e-5  # accepted relative error of loss, gradient and statistics; the 
 GRADIENT, ALONG, LOSS, STATISTICS = 0.2, 0.02, 5e-3, 5e-4
 
 
-def declared(statistics: int, precision: Precision = "float64", batch: int = BATCH) -> Pretrain:
+def declared(statistics: int, precision: Precision = "float64", batch: int = BATCH) -> PretrainSpec:
     """Return the spec of a BYOL pretraining with enough epochs for all updates."""
     epochs = -(-UPDATES * batch // IMAGES)
     return pretrain(BYOL, update=batch, statistics=statistics, epochs=epochs, precision=precision)
@@ -168,7 +168,9 @@ class Reference:
 
 
 @torch.no_grad()
-def _lars(spec: Pretrain, rate: float, weights: list[Tensor], gradients: list[Tensor], momenta: list[Tensor]) -> None:
+def _lars(
+    spec: PretrainSpec, rate: float, weights: list[Tensor], gradients: list[Tensor], momenta: list[Tensor]
+) -> None:
     for w, u, m in zip(weights, gradients, momenta, strict=True):
         if w.ndim > 1:
             u.add_(spec.optimizer.weight_decay * w)
