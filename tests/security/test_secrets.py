@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +14,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.commands.sync import sync_all
 from harness.core.errors import ConfigError
 from harness.core.redaction import mask_secrets
 from harness.tracking.memory_store import MemoryStore
@@ -90,9 +88,8 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(
-        sys.modules[sync_all.__module__], "all_plans", lambda _here: []
-    )  # planning every table takes seconds
+    for verb in ("sync", "export_results", "gc"):  # planning every table takes seconds
+        monkeypatch.setattr(f"harness.commands.{verb}.plan_all_tables", lambda _site: [])
     facts = {"commit": "c", "environment": {}, "started_unix_s": time.time()}
     record = Record(key=KEY, kind="pretrain", state="running", spec={}, **facts)
     RunsFolder(tmp_path / "home" / "runs").write(record.with_end("done", time.time(), results={"pretrain.loss": 1.0}))
@@ -174,7 +171,7 @@ def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatc
     for name, value in {"HARNESS_HOME": str(tmp_path), "MLFLOW_TRACKING_URI": uri, "MLFLOW_HOST": "0.0.0.0"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(subprocess, "Popen", start)
-    monkeypatch.setattr("harness.commands.sync.open_store", lambda _site: MemoryStore())
+    monkeypatch.setattr("harness.commands.ui.open_store", lambda _site: MemoryStore())
     assert main(["ui", "--port", str(free_port())]) == 2
     ((command, environment),) = started
     assert command[3:6] == ["server", "--host", "127.0.0.1"]
