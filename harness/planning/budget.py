@@ -33,7 +33,7 @@ class BudgetSelection:
     @property
     def runs(self) -> tuple[PlannedRun, ...]:
         """Return the missing runs of the tables in `bought`, table by table; shared runs appear only once."""
-        return tuple(run for one in self.affordable for run in one.additional)
+        return tuple(run for table in self.affordable for run in table.additional)
 
     @property
     def remaining_hours(self) -> float:
@@ -42,46 +42,46 @@ class BudgetSelection:
 
 def runs_by_table(plan: Plan, tables: Sequence[str]) -> tuple[TableRuns, ...]:
     """Return the runs of every table, in the order in which the tables will be completed."""
-    found: list[TableRuns] = []
-    before: set[str] = set()
-    for one in _each_table_alone(plan, tables):
-        found.append(_without_paid_runs(one, before))
-        before |= {run.key for run in one.missing}
-    return tuple(found)
+    by_table: list[TableRuns] = []
+    paid: set[str] = set()
+    for table in _each_table_alone(plan, tables):
+        by_table.append(_without_paid_runs(table, paid))
+        paid |= {run.key for run in table.missing}
+    return tuple(by_table)
 
 
-def select_within_budget(plan: Plan, tables: Sequence[str], budget: float) -> BudgetSelection:
+def select_within_budget(plan: Plan, tables: Sequence[str], budget_hours: float) -> BudgetSelection:
     """Complete one table after the other, always the cheapest, until the next table would exceed the budget.
 
     A run that several tables need is paid for only once. If two tables cost the same, the table that comes first in
     `tables` is completed first. A table without missing runs costs nothing, so it is always included.
     """
-    bought: list[TableRuns] = []
-    left = _each_table_alone(plan, tables)
-    while left:
-        cheapest = min(left, key=_additional_hours)
-        if total_device_hours(run for one in (*bought, cheapest) for run in one.additional) > budget:
+    affordable: list[TableRuns] = []
+    remaining = _each_table_alone(plan, tables)
+    while remaining:
+        cheapest = min(remaining, key=_additional_hours)
+        if total_device_hours(run for table in (*affordable, cheapest) for run in table.additional) > budget_hours:
             break
-        bought.append(cheapest)
-        brought = {run.key for run in cheapest.additional}
-        left = [_without_paid_runs(one, brought) for one in left if one is not cheapest]
-    return BudgetSelection(budget, tuple(bought), tuple(sorted(left, key=_additional_hours)))
+        affordable.append(cheapest)
+        paid = {run.key for run in cheapest.additional}
+        remaining = [_without_paid_runs(table, paid) for table in remaining if table is not cheapest]
+    return BudgetSelection(budget_hours, tuple(affordable), tuple(sorted(remaining, key=_additional_hours)))
 
 
-def _additional_hours(one: TableRuns) -> float:
-    return total_device_hours(one.additional)
+def _additional_hours(table: TableRuns) -> float:
+    return total_device_hours(table.additional)
 
 
 def _each_table_alone(plan: Plan, tables: Sequence[str]) -> list[TableRuns]:
     todo = {run.key for run in plan.missing}
-    found = []
+    by_table = []
     for table in tables:
         runs = tuple(run for run in plan.runs if table in run.tables)
         missing = tuple(run for run in runs if run.key in todo)
-        found.append(TableRuns(table, runs, missing, missing))
-    return found
+        by_table.append(TableRuns(table, runs, missing, missing))
+    return by_table
 
 
-def _without_paid_runs(one: TableRuns, brought: Collection[str]) -> TableRuns:
+def _without_paid_runs(table: TableRuns, paid: Collection[str]) -> TableRuns:
     """Return the runs of a table without those that an earlier table already includes."""
-    return replace(one, additional=tuple(run for run in one.additional if run.key not in brought))
+    return replace(table, additional=tuple(run for run in table.additional if run.key not in paid))

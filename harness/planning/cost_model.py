@@ -1,16 +1,20 @@
 """Predict the operations, disk space and device time of a run."""
 
 from __future__ import annotations
-
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from dataclasses import field
 from functools import cache
-
-from harness.config.yaml_document import document_to_dataclass, read_yaml
+from harness.config.yaml_document import document_to_dataclass
+from harness.config.yaml_document import read_yaml
 from harness.core.paths import project_root
 from harness.planning.machines import Machine
-from harness.specs.base import RunSpec, Spec
-from harness.specs.costs import CostTable, EncoderCost, MissingCostError, WorkloadShape
+from harness.specs.base import RunSpec
+from harness.specs.base import Spec
+from harness.specs.costs import CostTable
+from harness.specs.costs import EncoderCost
+from harness.specs.costs import MissingCostError
+from harness.specs.costs import WorkloadShape
 
 
 @dataclass(frozen=True)
@@ -89,16 +93,16 @@ def _count_encoder_cost(form: WorkloadShape) -> None:
     )
 
 
-def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], scale: MachineSpeeds) -> RunCost:
+def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpeeds) -> RunCost:
     """Return the cost of a run.
 
     For an evaluation, `others` must contain the spec of the evaluated encoder. If the run trains the best of several
     candidates again, `others` must also contain the specs of all candidates.
     """
     try:
-        done = spec.work(read_network_costs(), others)
+        work = spec.work(read_network_costs(), others)
     except MissingCostError as missing:
         _count_encoder_cost(missing.form)
-        done = spec.work(read_network_costs(), others)
-    per_hour = scale.speed(done.form).tflops * 1e12 * 3600
-    return RunCost(done.form, done.flops, done.flops / per_hour, done.temporary_bytes, done.kept_bytes)
+        work = spec.work(read_network_costs(), others)
+    per_hour = speeds.speed(work.form).tflops * 1e12 * 3600
+    return RunCost(work.form, work.flops, work.flops / per_hour, work.temporary_bytes, work.kept_bytes)

@@ -16,13 +16,13 @@ def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:
     return sum(run.cost.kept_bytes for run in runs if _deleted_after(run) is None)
 
 
-def peak_disk_bytes(todo: Sequence[PlannedRun], cluster: GpuAllocation = SINGLE_DEVICE) -> int:
+def peak_disk_bytes(todo: Sequence[PlannedRun], allocation: GpuAllocation = SINGLE_DEVICE) -> int:
     """Return the largest disk space that the runs in `todo` need at the same time while a cluster executes them.
 
     The checkpoints of a run exist while it is executed. Networks of candidates exist until the best one has been
     chosen, and image features until all runs with the same encoder have ended.
     """
-    times = simulate_schedule(todo, cluster)
+    times = simulate_schedule(todo, allocation)
     needed_until: dict[str | None, float] = {}
     for run, (_, end) in zip(todo, times, strict=True):
         needed_until |= {key: max(end, needed_until.get(key, 0.0)) for key in run.spec.needs}

@@ -23,10 +23,10 @@ GPU_SHARES = (0.25, 0.5, 1.0)  # fractions of a GPU; a small run gets the smalle
 MIN_UPDATE_S = 0.005
 
 
-def is_small_run(run: PlannedRun, planned: Mapping[str, PlannedRun]) -> bool:
+def is_small_run(run: PlannedRun, runs_by_key: Mapping[str, PlannedRun]) -> bool:
     """Return whether each update or forward pass of a run is so small that the run can share its GPU with others."""
     if run.spec.repeats:
-        return all(is_small_run(planned[key], planned) for key in run.spec.repeats)
+        return all(is_small_run(runs_by_key[key], runs_by_key) for key in run.spec.repeats)
     if not run.spec.updates:
         _, forward = read_network_costs().encoder(run.cost.form)
         return INFERENCE_BATCH * 2.0 * forward < SMALL_PASS_FLOPS
@@ -44,22 +44,22 @@ def choose_gpu_share(plan: Plan, run: PlannedRun, memory_gb: float | None) -> fl
     return next((share for share in GPU_SHARES if needed_gb <= share * memory_gb), GPU_SHARES[-1])
 
 
-def with_gpu_sharing(plan: Plan, asked: float | None) -> Plan:
-    """Return the plan with costs that account for shared GPUs; `asked` is the fraction that the user has set.
+def with_gpu_sharing(plan: Plan, requested: float | None) -> Plan:
+    """Return the plan with costs that account for shared GPUs; `requested` is the fraction that the user has set.
 
     A run costs the larger of two times: that of its operations, and that of launching its kernels times its fraction of
     the GPU. So sharing saves idle time, but never the time of operations. Measured speeds already include both.
     """
-    memory_gb, planned = plan.speeds.machine.memory_gb, {run.key: run for run in plan.runs}
+    memory_gb, runs_by_key = plan.speeds.machine.memory_gb, {run.key: run for run in plan.runs}
     if memory_gb is None:
         return plan
 
-    def priced(run: PlannedRun) -> PlannedRun:
-        computing, launching = run.cost.device_hours, run.spec.updates * MIN_UPDATE_S / 3600
-        if computing >= launching or plan.speeds.speed(run.cost.form).runs:
+    def reprice(run: PlannedRun) -> PlannedRun:
+        compute_hours, launch_hours = run.cost.device_hours, run.spec.updates * MIN_UPDATE_S / 3600
+        if compute_hours >= launch_hours or plan.speeds.speed(run.cost.form).runs:
             return run
-        share = asked or (choose_gpu_share(plan, run, memory_gb) if is_small_run(run, planned) else 1.0)
-        needed = max(computing, share * launching)
-        return replace(run, cost=replace(run.cost, device_hours=needed, saved_hours=launching - needed))
+        share = requested or (choose_gpu_share(plan, run, memory_gb) if is_small_run(run, runs_by_key) else 1.0)
+        device_hours = max(compute_hours, share * launch_hours)
+        return replace(run, cost=replace(run.cost, device_hours=device_hours, saved_hours=launch_hours - device_hours))
 
-    return replace(plan, runs=tuple(map(priced, plan.runs)))
+    return replace(plan, runs=tuple(map(reprice, plan.runs)))

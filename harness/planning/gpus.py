@@ -33,15 +33,15 @@ class ClusterGpus:
 
 def summarize_gpus(nodes: Collection[Mapping[str, float]]) -> ClusterGpus:
     """Summarise the GPUs of several nodes, given the resources that each node reports."""
-    having = [node for node in nodes if node.get("GPU", 0) >= 1]
-    if not having:
+    gpu_nodes = [node for node in nodes if node.get("GPU", 0) >= 1]
+    if not gpu_nodes:
         return ClusterGpus(0)
     return ClusterGpus(
-        count=sum(int(node["GPU"]) for node in having),
-        memory_gb=min((node[GPU_MEMORY_KEY] for node in having if GPU_MEMORY_KEY in node), default=None),
-        cores_per_gpu=max(1, min(int(node.get("CPU", 0) // node["GPU"]) for node in having)),
-        per_node=min(int(node["GPU"]) for node in having),
-        bfloat16=not any(node.get(NO_BFLOAT16_KEY) for node in having),
+        count=sum(int(node["GPU"]) for node in gpu_nodes),
+        memory_gb=min((node[GPU_MEMORY_KEY] for node in gpu_nodes if GPU_MEMORY_KEY in node), default=None),
+        cores_per_gpu=max(1, min(int(node.get("CPU", 0) // node["GPU"]) for node in gpu_nodes)),
+        per_node=min(int(node["GPU"]) for node in gpu_nodes),
+        bfloat16=not any(node.get(NO_BFLOAT16_KEY) for node in gpu_nodes),
     )
 
 
@@ -54,26 +54,30 @@ def list_local_gpus() -> list[tuple[str, int, bool]]:
     devices = [torch.device("cuda", number) for number in range(torch.cuda.device_count())]
     properties = [torch.cuda.get_device_properties(device) for device in devices]
     return [
-        (one.name, one.total_memory, supports_bfloat16(device)) for one, device in zip(properties, devices, strict=True)
+        (gpu.name, gpu.total_memory, supports_bfloat16(device)) for gpu, device in zip(properties, devices, strict=True)
     ]
 
 
-def extra_gpu_resources(seen: Collection[tuple[str, int, bool]]) -> dict[str, float]:
+def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:
     """Return facts about the GPUs of a node that are added to the resources that Ray reports for the node.
 
     Return an empty dictionary for a node without GPUs.
     """
-    memory_gb = smallest_memory_gb([(name, memory) for name, memory, _ in seen])
-    lacking = sum(not bfloat16 for *_, bfloat16 in seen)
-    return ({GPU_MEMORY_KEY: memory_gb} if memory_gb else {}) | ({NO_BFLOAT16_KEY: lacking} if lacking else {})
+    memory_gb = smallest_memory_gb([(name, memory) for name, memory, _ in gpus])
+    without_bfloat16 = sum(not bfloat16 for *_, bfloat16 in gpus)
+    return ({GPU_MEMORY_KEY: memory_gb} if memory_gb else {}) | (
+        {NO_BFLOAT16_KEY: without_bfloat16} if without_bfloat16 else {}
+    )
 
 
-def smallest_memory_gb(seen: Collection[tuple[str, int]]) -> float | None:
-    """Return the memory in GB of the smallest GPU in `seen`; None if there are no GPUs.
+def smallest_memory_gb(gpus: Collection[tuple[str, int]]) -> float | None:
+    """Return the memory in GB of the smallest GPU in `gpus`; None if there are no GPUs.
 
     GPUs report slightly more memory than their data sheet states. The returned memory is never above the number on the
     data sheet, so that a sweep makes the same decisions as its plan. The returned memory can be below the number on the
     data sheet, because some GPUs have less memory than others of the same name.
     """
-    sheets = {name: machine.memory_gb for machine in read_machines().values() for name in machine.reported}
-    return min((min(there / 1e9, sheets.get(name) or math.inf) for name, there in seen), default=None)
+    data_sheet_gb = {name: machine.memory_gb for machine in read_machines().values() for name in machine.reported}
+    return min(
+        (min(memory_bytes / 1e9, data_sheet_gb.get(name) or math.inf) for name, memory_bytes in gpus), default=None
+    )

@@ -22,19 +22,21 @@ POLL_INTERVAL_S = 1.0
 SUMMARY_INTERVAL_S = 20.0
 
 
-def render_progress(board: list[RunSnapshot], elapsed_s: float, left_s: float | None) -> RenderableType:
+def render_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s: float | None) -> RenderableType:
     table = Table(box=None, pad_edge=False)
     for name in ("run", "progress", "updates/s", "ETA"):
         table.add_column(name, justify="left" if name == "run" else "right")
-    for line in board:
-        if line.status == "running":
-            speed = f"{line.progress.updates_per_s:.1f}" if line.progress else "-"
-            table.add_row(run_title(line.run), f"{line.fraction_done:.0%}", speed, format_duration(line.eta_s))
-    return Group(table, Text(describe_progress(board, elapsed_s, left_s)))
+    for snapshot in snapshots:
+        if snapshot.status == "running":
+            speed = f"{snapshot.progress.updates_per_s:.1f}" if snapshot.progress else "-"
+            table.add_row(
+                run_title(snapshot.run), f"{snapshot.fraction_done:.0%}", speed, format_duration(snapshot.eta_s)
+            )
+    return Group(table, Text(describe_progress(snapshots, elapsed_s, remaining_s)))
 
 
 class LiveView:
-    """Shows the progress of a plan's runs from a background thread; `rungs` return further lines about searches."""
+    """Shows the progress of a plan's runs from a background thread; `describe_rungs` return further lines about searches."""
 
     def __init__(
         self,
@@ -43,15 +45,15 @@ class LiveView:
         say: Callable[[str], None],
         begun: Container[str] = (),
         dropped: Container[str] = (),
-        rungs: Sequence[Callable[[], list[str]]] = (),
+        describe_rungs: Sequence[Callable[[], list[str]]] = (),
         console: Console | None = None,
     ) -> None:
-        self._board, self._say, self._rungs = ProgressPoller(plan, runs, begun, dropped), say, rungs
+        self._poller, self._say, self._describe_rungs = ProgressPoller(plan, runs, begun, dropped), say, describe_rungs
         self._console = console or Console()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="board", daemon=True)
         self._started = time.monotonic()
-        self._work_before = self._work(self._board.lines())
+        self._hours_before = self._done_hours(self._poller.snapshots())
 
     def __enter__(self) -> LiveView:
         self._thread.start()
@@ -61,60 +63,67 @@ class LiveView:
         self._stop.set()
         self._thread.join()
 
-    def _work(self, board: list[RunSnapshot]) -> float:
+    def _done_hours(self, snapshots: list[RunSnapshot]) -> float:
         """Return the completed work in device-hours, which shows progress better than the number of runs."""
-        return sum(line.fraction_done * line.run.cost.device_hours for line in board)
+        return sum(snapshot.fraction_done * snapshot.run.cost.device_hours for snapshot in snapshots)
 
-    def _left_s(self, board: list[RunSnapshot], elapsed_s: float) -> float | None:
-        done = self._work(board) - self._work_before
-        rest = sum(line.run.cost.device_hours for line in board) - self._work(board)
+    def _remaining_s(self, snapshots: list[RunSnapshot], elapsed_s: float) -> float | None:
+        done = self._done_hours(snapshots) - self._hours_before
+        rest = sum(snapshot.run.cost.device_hours for snapshot in snapshots) - self._done_hours(snapshots)
         return rest / done * elapsed_s if done > 0 else None
 
     def _watch(self) -> None:
         if self._console.is_terminal:
-            self._live()
+            self._show_table()
         else:
-            self._plain()
+            self._print_lines()
 
-    def _live(self) -> None:
+    def _show_table(self) -> None:
         with Live(console=self._console, refresh_per_second=2, transient=True) as live:
             while not self._stop.wait(POLL_INTERVAL_S):
                 # shared storage fails now and then; the next update of the view will show everything
                 with suppress(OSError):
-                    board, elapsed = self._board.look(), time.monotonic() - self._started
-                    shown = render_progress(board, elapsed, self._left_s(board, elapsed))
-                    live.update(Group(shown, *map(Text, self._rung_lines())))
-                    self._report_stuck()
+                    snapshots, elapsed = self._poller.poll(), time.monotonic() - self._started
+                    table = render_progress(snapshots, elapsed, self._remaining_s(snapshots, elapsed))
+                    live.update(Group(table, *map(Text, self._rung_lines())))
+                    self._report_stalled_runs()
 
     def _rung_lines(self) -> list[str]:
-        return [line for lines_of in self._rungs for line in lines_of()]
+        return [line for describe in self._describe_rungs for line in describe()]
 
-    def _report_stuck(self) -> None:
-        for problem in self._board.stuck():
+    def _report_stalled_runs(self) -> None:
+        for problem in self._poller.describe_stalled_runs():
             self._say(problem)
 
-    def _plain(self) -> None:
+    def _print_lines(self) -> None:
         """Print a line whenever a run ends, and a summary every PLAIN_SECONDS.
 
         After the sweep, read all runs once more, so that the runs that ended last are printed too.
         """
-        already_shown = {line.run.key for line in self._board.lines() if line.status in FINISHED_STATES}
-        spoken, over = time.monotonic(), False
-        while not over:
-            over = self._stop.wait(POLL_INTERVAL_S)
+        already_shown = {
+            snapshot.run.key for snapshot in self._poller.snapshots() if snapshot.status in FINISHED_STATES
+        }
+        summarized_at, stopped = time.monotonic(), False
+        while not stopped:
+            stopped = self._stop.wait(POLL_INTERVAL_S)
             try:
-                board = self._board.look(everything=over)
+                snapshots = self._poller.poll(everything=stopped)
             except OSError:
                 continue
             elapsed = time.monotonic() - self._started
-            self._report_stuck()
-            for line in board:
-                if line.status in FINISHED_STATES and line.run.key not in already_shown:
-                    already_shown.add(line.run.key)
-                    spent = f" in {format_duration(line.progress.spent_s)}" if line.progress else ""
-                    self._say(f"{line.status}: {run_title(line.run)}{spent}")
-            if not over and time.monotonic() - spoken >= SUMMARY_INTERVAL_S:
-                spoken = time.monotonic()
+            self._report_stalled_runs()
+            for snapshot in snapshots:
+                if snapshot.status in FINISHED_STATES and snapshot.run.key not in already_shown:
+                    already_shown.add(snapshot.run.key)
+                    spent = f" in {format_duration(snapshot.progress.spent_s)}" if snapshot.progress else ""
+                    self._say(f"{snapshot.status}: {run_title(snapshot.run)}{spent}")
+            if not stopped and time.monotonic() - summarized_at >= SUMMARY_INTERVAL_S:
+                summarized_at = time.monotonic()
                 self._say(
-                    "; ".join((describe_progress(board, elapsed, self._left_s(board, elapsed)), *self._rung_lines()))
+                    "; ".join(
+                        (
+                            describe_progress(snapshots, elapsed, self._remaining_s(snapshots, elapsed)),
+                            *self._rung_lines(),
+                        )
+                    )
                 )

@@ -1,23 +1,33 @@
 """Plan the runs of a set of tables: list every run once, with its state and cost."""
 
 from __future__ import annotations
-
-import math
-from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from collections.abc import Collection
+from collections.abc import Iterable
+from collections.abc import Sequence
+from dataclasses import dataclass
+from dataclasses import replace
 from functools import cached_property
-from pathlib import Path
-from typing import Literal
-
 from harness.config.expanded_table import ExpandedTable
-from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
-from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
+from harness.planning.cost_model import MachineSpeeds
+from harness.planning.cost_model import RunCost
+from harness.planning.cost_model import estimate_cost
+from harness.planning.cost_model import read_network_costs
+from harness.specs.base import EncoderSpec
+from harness.specs.base import RunSpec
+from harness.specs.base import Spec
+from harness.specs.base import subject_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import code_has_changed
 from harness.tracking.mlflow_tags import NAME_TAG
-from harness.tracking.record import FINISHED_STATES, Record, RecordError
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.record import Record
+from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import RunsFolder
+from pathlib import Path
+from typing import Literal
+import math
 
 RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 
@@ -106,23 +116,23 @@ class Plan:
 
         Return an empty list if no unfinished pretraining uses photographs.
         """
-        known = read_network_costs().photographs
-        taken = [run.images_per_s for run in self.missing if run.spec.pretrains and run.dataset in known]
+        photographs = read_network_costs().photographs
+        images_per_s = [run.images_per_s for run in self.missing if run.spec.pretrains and run.dataset in photographs]
         return [
             DatasetFootprint(
                 dataset=name,
-                disk_bytes=each.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
-                cores_a_gpu=max(taken) / each.images_s_a_core,
+                disk_bytes=stored.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
+                cores_a_gpu=max(images_per_s) / stored.images_s_a_core,
             )
-            for name, each in known.items()
-            if taken
+            for name, stored in photographs.items()
+            if images_per_s
         ]
 
     def without_datasets(self, datasets: Collection[str]) -> Plan:
         """Return the plan without the unfinished runs that use these datasets."""
-        lost = {run.key for run in self.missing if run.dataset in datasets}
-        runs = tuple(run for run in self.runs if run.key not in lost)
-        return replace(self, runs=runs, runs_before_sharing=self.runs_before_sharing - len(lost))
+        left_out = {run.key for run in self.missing if run.dataset in datasets}
+        runs = tuple(run for run in self.runs if run.key not in left_out)
+        return replace(self, runs=runs, runs_before_sharing=self.runs_before_sharing - len(left_out))
 
     def keys(self) -> set[str]:
         """Return the keys of all runs and of the encoders that they evaluate."""
@@ -133,18 +143,18 @@ class Plan:
 
         The name consists of the first cell that needs the run, the seed and the kind: `table5b/byol/seed0/pretrain`.
         """
-        labels: dict[str, dict[str, str]] = {}
+        tags_by_key: dict[str, dict[str, str]] = {}
         for run in self.runs:
-            named = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
-            known = labels[run.key] = {"harness.profile": self.profile, NAME_TAG: named}
+            run_name = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
+            tags = tags_by_key[run.key] = {"harness.profile": self.profile, NAME_TAG: run_name}
             for name in run.cells:
                 table, cell = name.split(":")
                 tag = f"table.{table.removeprefix('table')}"
-                known[tag] = f"{known[tag]},{cell}" if tag in known else cell
-        return labels
+                tags[tag] = f"{tags[tag]},{cell}" if tag in tags else cell
+        return tags_by_key
 
 
-def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, scale: MachineSpeeds) -> Plan:
+def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: MachineSpeeds) -> Plan:
     """Combine the runs of several tables, and find the state and cost of each run."""
     specs: dict[str, RunSpec] = {}
     subjects: dict[str, EncoderSpec] = {}
@@ -161,42 +171,46 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, scale: Mach
                 runs_before_sharing += key in specs
     seeds = {key: m.seed for e in expansions for m in e.members for key in reversed(m.keys)}
     ordered = sorted(specs.items(), key=lambda item: not item[1].pretrains)
-    known = {**subjects, **specs}
+    all_specs = {**subjects, **specs}
     planned = []
     for key, spec in ordered:
-        now, record = _read_status_and_record(runs, key, spec, attempt_seems_over)
+        status, record = _read_status_and_record(runs, key, spec, attempt_seems_over)
         other_code = record is not None and code_has_changed(record)
         planned.append(
-            PlannedRun(key, spec, now, tuple(cells[key]), seeds[key], estimate_cost(spec, known, scale), other_code)
+            PlannedRun(
+                key, spec, status, tuple(cells[key]), seeds[key], estimate_cost(spec, all_specs, speeds), other_code
+            )
         )
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
-    return Plan(profile, tuple(planned), subjects, runs_before_sharing, scale)
+    return Plan(profile, tuple(planned), subjects, runs_before_sharing, speeds)
 
 
-def read_status(runs: RunsFolder, key: str, spec: Spec, free: Callable[[Path], bool] = attempt_seems_over) -> RunStatus:
+def read_status(
+    runs: RunsFolder, key: str, spec: Spec, is_free: Callable[[Path], bool] = attempt_seems_over
+) -> RunStatus:
     """Return the state of a run; `free(folder)` returns whether no process works on the run in `folder`.
 
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
     process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
     count as diverged too, because there is no encoder to evaluate.
     """
-    return _read_status_and_record(runs, key, spec, free)[0]
+    return _read_status_and_record(runs, key, spec, is_free)[0]
 
 
 def _read_status_and_record(
-    runs: RunsFolder, key: str, spec: Spec, free: Callable[[Path], bool]
+    runs: RunsFolder, key: str, spec: Spec, is_free: Callable[[Path], bool]
 ) -> tuple[RunStatus, Record | None]:
     """Return the state of a run, and the record from which it was read."""
     try:
         record = runs.read(key)
         subject = subject_key(spec)
-        measured = runs.read(subject) if subject is not None and record is None else None
+        subject_record = runs.read(subject) if subject is not None and record is None else None
     except RecordError:
         return "unreadable", None
     if record is None:
-        return "diverged" if measured is not None and measured.state == "diverged" else "missing", None
+        return "diverged" if subject_record is not None and subject_record.state == "diverged" else "missing", None
     if record.state == "running":
-        return "interrupted" if free(runs.attempt_folder(key)) else "running", record
+        return "interrupted" if is_free(runs.attempt_folder(key)) else "running", record
     return "missing" if record.state == "retired" else record.state, record
 
 

@@ -43,9 +43,9 @@ class RunSnapshot:
         return (self.progress.total - self.progress.done) / self.progress.updates_per_s
 
 
-def stall_timeout_s(seen: RunProgress) -> float:
+def stall_timeout_s(progress: RunProgress) -> float:
     """Return for how many seconds a run may make no update before it is reported."""
-    return max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / seen.updates_per_s)
+    return max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / progress.updates_per_s)
 
 
 def read_snapshots(plan: Plan, runs: RunsFolder) -> list[RunSnapshot]:
@@ -66,17 +66,17 @@ def run_title(run: PlannedRun) -> str:
     return f"{run.kind} {run.cells[0]}{more} seed {run.seed}"
 
 
-def describe_run_counts(board: list[RunSnapshot]) -> str:
+def describe_run_counts(snapshots: list[RunSnapshot]) -> str:
     """Return a text that says how many runs have finished and how many have failed."""
-    done = sum(line.status in FINISHED_STATES for line in board)
-    failed = sum(line.status == "failed" for line in board)
-    bad = f", {failed} failed" if failed else ""
-    return f"{done} of {len(board)} runs finished{bad}"
+    done = sum(snapshot.status in FINISHED_STATES for snapshot in snapshots)
+    failed = sum(snapshot.status == "failed" for snapshot in snapshots)
+    failures = f", {failed} failed" if failed else ""
+    return f"{done} of {len(snapshots)} runs finished{failures}"
 
 
-def describe_progress(board: list[RunSnapshot], elapsed_s: float, left_s: float | None) -> str:
+def describe_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s: float | None) -> str:
     """Return the same text as `describe_run_counts`, followed by the elapsed and the remaining time."""
-    return f"{describe_run_counts(board)}; elapsed {format_duration(elapsed_s)}, ETA {format_duration(left_s)}"
+    return f"{describe_run_counts(snapshots)}; elapsed {format_duration(elapsed_s)}, ETA {format_duration(remaining_s)}"
 
 
 class ProgressPoller:
@@ -93,52 +93,56 @@ class ProgressPoller:
         `begun` contains the keys of the runs that this sweep has begun so far, and `dropped` those that it has dropped.
         """
         self._runs, self._begun, self._dropped = runs, begun, dropped
-        self._lines = {line.run.key: line for line in read_snapshots(plan, runs)}
-        self._read = dict.fromkeys(self._lines, 0)  # for each run, the number of the last call of `look` that read it
-        self._looks = 0
+        self._snapshots = {snapshot.run.key: snapshot for snapshot in read_snapshots(plan, runs)}
+        self._read_in_poll = dict.fromkeys(
+            self._snapshots, 0
+        )  # for each run, the number of the last call of `look` that read it
+        self._polls = 0
         self._queued: set[str] = set()  # the runs in `begun` that `look` has noticed
-        self._moved: dict[str, tuple[int, float]] = {}  # for each run: its number of updates, and when it last changed
+        self._last_change: dict[
+            str, tuple[int, float]
+        ] = {}  # for each run: its number of updates, and when it last changed
         self._reported: set[str] = set()
 
-    def lines(self) -> list[RunSnapshot]:
-        return [line for key, line in self._lines.items() if key not in self._dropped]
+    def snapshots(self) -> list[RunSnapshot]:
+        return [snapshot for key, snapshot in self._snapshots.items() if key not in self._dropped]
 
-    def look(self, everything: bool = False) -> list[RunSnapshot]:
+    def poll(self, everything: bool = False) -> list[RunSnapshot]:
         """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
-        self._looks += 1
-        unfinished = [line.run.key for line in self.lines() if line.status not in FINISHED_STATES]
+        self._polls += 1
+        unfinished = [snapshot.run.key for snapshot in self.snapshots() if snapshot.status not in FINISHED_STATES]
         for key in unfinished:
             # a run that has just begun waits for its turn; otherwise, new short runs would take all turns
             if key in self._begun and key not in self._queued:
                 self._queued.add(key)
-                self._read[key] = self._looks - 1
-        for key in unfinished if everything else heapq.nsmallest(RUNS_PER_POLL, unfinished, self._turn):
-            self._read[key] = self._looks
-            line = self._lines[key] = _read_snapshot(self._lines[key].run, self._runs)
-            done = line.progress.done if line.progress else 0
-            if line.status != "running" or self._moved.get(key, (-1, 0.0))[0] != done:
-                self._moved[key] = done, time.monotonic()
-        return self.lines()
+                self._read_in_poll[key] = self._polls - 1
+        for key in unfinished if everything else heapq.nsmallest(RUNS_PER_POLL, unfinished, self._read_priority):
+            self._read_in_poll[key] = self._polls
+            snapshot = self._snapshots[key] = _read_snapshot(self._snapshots[key].run, self._runs)
+            done = snapshot.progress.done if snapshot.progress else 0
+            if snapshot.status != "running" or self._last_change.get(key, (-1, 0.0))[0] != done:
+                self._last_change[key] = done, time.monotonic()
+        return self.snapshots()
 
-    def stuck(self) -> Iterator[str]:
+    def describe_stalled_runs(self) -> Iterator[str]:
         """Report each run that makes no more updates, for example because its node is frozen, but only once."""
-        for key, (done, since) in self._moved.items():
-            line, still_s = self._lines[key], time.monotonic() - since
+        for key, (done, since) in self._last_change.items():
+            snapshot, stalled_s = self._snapshots[key], time.monotonic() - since
             if (
-                line.status != "running"
+                snapshot.status != "running"
                 or key in self._reported
-                or line.progress is None
-                or line.progress.updates_per_s <= 0
+                or snapshot.progress is None
+                or snapshot.progress.updates_per_s <= 0
             ):
                 continue
-            if done < line.progress.total and still_s > stall_timeout_s(line.progress):
+            if done < snapshot.progress.total and stalled_s > stall_timeout_s(snapshot.progress):
                 self._reported.add(key)
-                usual = f"{1 / line.progress.updates_per_s:.2g} s"
-                problem = f"no update for {format_duration(still_s)}, although an update usually takes {usual}"
-                yield f"{run_title(line.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
+                usual = f"{1 / snapshot.progress.updates_per_s:.2g} s"
+                problem = f"no update for {format_duration(stalled_s)}, although an update usually takes {usual}"
+                yield f"{run_title(snapshot.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
 
-    def _turn(self, key: str) -> tuple[bool, int]:
+    def _read_priority(self, key: str) -> tuple[bool, int]:
         # every tenth call of `look` first reads the runs that were not being executed so far, because other sweeps may
         # have begun them
-        executed = self._lines[key].status == "running" or key in self._begun
-        return executed == (self._looks % 10 == 0), self._read[key]
+        executed = self._snapshots[key].status == "running" or key in self._begun
+        return executed == (self._polls % 10 == 0), self._read_in_poll[key]

@@ -127,9 +127,9 @@ def _parse_gpu_share(setting: SiteSetting | None) -> float | None:
     if setting is None:
         return None
     try:
-        part = float(setting.text)
+        share = float(setting.text)
     except ValueError:
-        part = 0.0
-    if not MIN_GPU_SHARE <= part <= 1:
+        share = 0.0
+    if not MIN_GPU_SHARE <= share <= 1:
         raise setting.error(f"must be a number from {MIN_GPU_SHARE} to 1, such as 0.5 for two runs on each GPU")
-    return part
+    return share

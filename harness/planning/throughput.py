@@ -1,21 +1,26 @@
 """Measure the speed of a machine from the records of earlier runs."""
 
 from __future__ import annotations
-
-import json
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-
+from collections.abc import Mapping
+from collections.abc import Sequence
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
-from harness.planning.cost_model import Speed, read_network_costs
+from harness.planning.cost_model import Speed
+from harness.planning.cost_model import read_network_costs
 from harness.planning.machines import Machine
-from harness.specs.base import RunSpec, subject_key
-from harness.specs.costs import Workload, WorkloadShape
+from harness.specs.base import RunSpec
+from harness.specs.base import subject_key
+from harness.specs.costs import Workload
+from harness.specs.costs import WorkloadShape
 from harness.specs.kinds import parse_spec
-from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import REHEARSAL_FOLDER, UPDATE_CHECKS_FOLDER, RunsFolder
+from harness.tracking.record import Record
+from harness.tracking.record import RecordError
+from harness.tracking.runs_folder import REHEARSAL_FOLDER
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER
 from harness.tracking.spec_file import read_spec
+import json
 
 
 def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
@@ -27,20 +32,20 @@ def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, S
     compile its networks. Records that are damaged, or whose operations cannot be counted, are skipped; the plan reports
     damaged records elsewhere.
     """
-    spent: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
+    samples: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
             seconds = 0.0 if record is None else device_seconds(record, machine) * _fraction_after_first_update(record)
             if record is None or seconds <= 0:
                 continue
-            done = _recorded_work(record, runs)
+            work = _recorded_work(record, runs)
         # a KeyError means that the run used a dataset that its user has deleted since
         except (RecordError, StructureError, ConfigError, OSError, KeyError, json.JSONDecodeError):
             continue
-        spent[done.form].append((done.flops, seconds))
+        samples[work.form].append((work.flops, seconds))
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
-    return _compile_check_speeds(runs, machine) | _rehearsal_speeds(rehearsal, machine) | _mean_speeds(spent)
+    return _compile_check_speeds(runs, machine) | _rehearsal_speeds(rehearsal, machine) | _mean_speeds(samples)
 
 
 def _fraction_after_first_update(record: Record) -> float:
@@ -53,17 +58,20 @@ def _fraction_after_first_update(record: Record) -> float:
     return 1 - record.cost.get("first_update_s", 0.0) / record.cost["wall_s"]
 
 
-def _mean_speeds(spent: Mapping[WorkloadShape, Sequence[tuple[float, float]]]) -> dict[WorkloadShape, Speed]:
+def _mean_speeds(samples: Mapping[WorkloadShape, Sequence[tuple[float, float]]]) -> dict[WorkloadShape, Speed]:
     """Return the speed for each `WorkloadShape`, given the operations and device-seconds of every measured run."""
     return {
-        form: Speed(sum(flops for flops, _ in one) / sum(seconds for _, seconds in one) / 1e12, len(one))
-        for form, one in spent.items()
+        form: Speed(
+            sum(flops for flops, _ in measurements) / sum(seconds for _, seconds in measurements) / 1e12,
+            len(measurements),
+        )
+        for form, measurements in samples.items()
     }
 
 
 def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
     """Return the speeds measured in a rehearsal, without start-up, which takes most of a short run's time."""
-    spent: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
+    samples: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
@@ -71,13 +79,13 @@ def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape,
                 continue
             if record.environment.get("device") not in machine.reported:
                 continue
-            done = _recorded_work(record, runs)
+            work = _recorded_work(record, runs)
             devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
-            flops = done.flops / read_spec(runs, key, RunSpec).updates
-            spent[done.form].append((flops, record.cost["update_s"] * devices))
+            flops = work.flops / read_spec(runs, key, RunSpec).updates
+            samples[work.form].append((flops, record.cost["update_s"] * devices))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
-    return _mean_speeds(spent)
+    return _mean_speeds(samples)
 
 
 def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
@@ -85,19 +93,19 @@ def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadSh
 
     The speed of compiled updates is used only if they gave the same numbers as updates that are not compiled.
     """
-    spent: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
+    samples: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for path in sorted((runs.path.parent / UPDATE_CHECKS_FOLDER).glob("*.json")):
         try:
-            told = json.loads(path.read_text(encoding="utf-8"))
-            if told["facts"]["device"] not in machine.reported:
+            check = json.loads(path.read_text(encoding="utf-8"))
+            if check["facts"]["device"] not in machine.reported:
                 continue
-            done = read_spec(runs, told["run"], RunSpec).work(read_network_costs(), {})
-            usable = ("plain_update_s", "compiled_update_s") if told["agrees"] else ("plain_update_s",)
-            update_s = min(told["found"][name] for name in usable)
-            spent[done.form].append((done.flops / told["updates"], update_s * told["facts"]["world"]))
+            work = read_spec(runs, check["run"], RunSpec).work(read_network_costs(), {})
+            usable = ("plain_update_s", "compiled_update_s") if check["agrees"] else ("plain_update_s",)
+            update_s = min(check["found"][name] for name in usable)
+            samples[work.form].append((work.flops / check["updates"], update_s * check["facts"]["world"]))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
-    return _mean_speeds(spent)
+    return _mean_speeds(samples)
 
 
 def device_seconds(record: Record, machine: Machine) -> float:

@@ -50,42 +50,42 @@ class GpuAllocation:
         """
         devices = self.device_count(run)
         images = (run.spec.update_batch or math.inf) / devices
-        more = RECOMPUTATION_SLOWDOWN if run.key in self.recomputing_runs else 1.0
-        return run.cost.device_hours / devices * more * (1 + SYNC_OVERHEAD_IMAGES / images if devices > 1 else 1.0)
+        slowdown = RECOMPUTATION_SLOWDOWN if run.key in self.recomputing_runs else 1.0
+        return run.cost.device_hours / devices * slowdown * (1 + SYNC_OVERHEAD_IMAGES / images if devices > 1 else 1.0)
 
 
 SINGLE_DEVICE = GpuAllocation(gpus=1)
 
 
-def wall_hours(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> float:
+def wall_hours(todo: Sequence[PlannedRun], allocation: GpuAllocation) -> float:
     """Return the hours until a cluster has executed all runs in `todo`."""
-    return max((end for _, end in simulate_schedule(todo, cluster)), default=0.0)
+    return max((end for _, end in simulate_schedule(todo, allocation)), default=0.0)
 
 
-def simulate_schedule(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> list[tuple[float, float]]:
+def simulate_schedule(todo: Sequence[PlannedRun], allocation: GpuAllocation) -> list[tuple[float, float]]:
     """Simulate how a cluster executes the runs in `todo`, and return after how many hours each run starts and ends.
 
     The first run in `todo` that can start begins as soon as enough devices are free, and no later run starts before it.
     A run can start when all runs on which it depends have ended. The simulation never splits or interrupts a run.
     """
-    here = {run.key for run in todo}
+    todo_keys = {run.key for run in todo}
     followers: defaultdict[str, list[int]] = defaultdict(list)
-    waits_for = [here.intersection(run.spec.needs) for run in todo]
+    waits_for = [todo_keys.intersection(run.spec.needs) for run in todo]
     for number, keys in enumerate(waits_for):
         for key in keys:
             followers[key].append(number)
     ready = [number for number, keys in enumerate(waits_for) if not keys]
-    devices = [cluster.device_count(run) for run in todo]
-    going: list[tuple[float, int]] = []
+    devices = [allocation.device_count(run) for run in todo]
+    running: list[tuple[float, int]] = []
     times = [(0.0, 0.0)] * len(todo)
-    now, free = 0.0, cluster.gpus
-    while ready or going:
+    now, free = 0.0, allocation.gpus
+    while ready or running:
         while ready and devices[ready[0]] <= free:
             number = heapq.heappop(ready)
             free -= devices[number]
-            times[number] = now, now + cluster.run_hours(todo[number])
-            heapq.heappush(going, (times[number][1], number))
-        now, number = heapq.heappop(going)
+            times[number] = now, now + allocation.run_hours(todo[number])
+            heapq.heappush(running, (times[number][1], number))
+        now, number = heapq.heappop(running)
         free += devices[number]
         for follower in followers[todo[number].key]:
             waits_for[follower].remove(todo[number].key)

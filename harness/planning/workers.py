@@ -26,11 +26,11 @@ MAX_GPUS = 512  # the largest number of GPUs for which docs/speed.md has a predi
 
 
 def choose_worker_counts(
-    plan: Plan, todo: Sequence[PlannedRun], gpus: ClusterGpus, asked: int | None = None
+    plan: Plan, todo: Sequence[PlannedRun], gpus: ClusterGpus, requested: int | None = None
 ) -> dict[str, int]:
     """Return the number of workers of each run by its key; on a cluster with GPUs, every worker has its own GPU.
 
-    `asked` is the number of workers that the user has set for all runs except small evaluations. If the user has set no
+    `requested` is the number of workers that the user has set for all runs except small evaluations. If the user has set no
     number, each run gets enough GPUs for its memory, and more if this makes the whole sweep end earlier; see
     `_minimize_wall_time`. A small run has one worker, because it would end before several workers had started. A pretraining that
     is too large for any number of GPUs may fit if it recomputes activations; see `runs_needing_recomputation`. Raises ConfigError if a
@@ -38,42 +38,45 @@ def choose_worker_counts(
     """
     if not gpus.bfloat16:
         check_no_bfloat16(todo)
-    planned = {run.key: run for run in plan.runs}
-    one = {run.key for run in todo if is_small_run(run, planned) and not (asked and run.spec.pretrains)}
-    if asked or not gpus.count:
-        sizes = {run.key: [1 if run.key in one else asked or 1] for run in todo}
+    runs_by_key = {run.key: run for run in plan.runs}
+    single_worker = {
+        run.key for run in todo if is_small_run(run, runs_by_key) and not (requested and run.spec.pretrains)
+    }
+    if requested or not gpus.count:
+        counts = {run.key: [1 if run.key in single_worker else requested or 1] for run in todo}
     else:
-        sizes = {
-            run.key: [1] if run.key in one else _possible_worker_counts(run, plan.specs, gpus.count) for run in todo
+        counts = {
+            run.key: [1] if run.key in single_worker else _possible_worker_counts(run, plan.specs, gpus.count)
+            for run in todo
         }
     if gpus.count and gpus.memory_gb is not None:
-        sizes = {run.key: _counts_fitting_memory(run, plan.specs, sizes[run.key], gpus.memory_gb) for run in todo}
-    sizes = {key: _counts_filling_nodes(known, gpus.per_node) for key, known in sizes.items()}
-    fewest = {key: known[0] for key, known in sizes.items()}
-    if all(len(known) == 1 for known in sizes.values()):
+        counts = {run.key: _counts_fitting_memory(run, plan.specs, counts[run.key], gpus.memory_gb) for run in todo}
+    counts = {key: _counts_filling_nodes(options, gpus.per_node) for key, options in counts.items()}
+    fewest = {key: options[0] for key, options in counts.items()}
+    if all(len(options) == 1 for options in counts.values()):
         return fewest
     return _minimize_wall_time(
         todo,
-        sizes,
+        counts,
         GpuAllocation(gpus.count, recomputing_runs=runs_needing_recomputation(plan, fewest, gpus.memory_gb)),
     )
 
 
 def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
     """Raise ConfigError if a run uses bfloat16; this function is called only if a GPU does not support bfloat16."""
-    asking = [run for run in todo if getattr(run.spec, "precision", None) == "bfloat16"]
-    if asking:
-        kinds = ", ".join(dict.fromkeys(run.kind for run in asking))
+    in_bfloat16 = [run for run in todo if getattr(run.spec, "precision", None) == "bfloat16"]
+    if in_bfloat16:
+        kinds = ", ".join(dict.fromkeys(run.kind for run in in_bfloat16))
         raise ConfigError(
-            f"a GPU does not support bfloat16, which {len(asking)} of {len(todo)} missing runs use; set "
+            f"a GPU does not support bfloat16, which {len(in_bfloat16)} of {len(todo)} missing runs use; set "
             f"`precision: {{value: float32}}` in the profile (under {kinds}), as experiments/profiles/laptop.yaml does"
         )
 
 
 def _minimize_wall_time(
-    todo: Sequence[PlannedRun], sizes: Mapping[str, Sequence[int]], cluster: GpuAllocation
+    todo: Sequence[PlannedRun], counts: Mapping[str, Sequence[int]], allocation: GpuAllocation
 ) -> dict[str, int]:
-    """Choose the number of GPUs of each run from `sizes`, so that the whole sweep ends as early as possible.
+    """Choose the number of GPUs of each run from `counts`, so that the whole sweep ends as early as possible.
 
     Similar runs, which have the same kind, encoder, image size and possible numbers of GPUs, form a group and get the
     same number of GPUs. If there are only a few combinations of numbers of GPUs, all combinations are tried.
@@ -84,43 +87,50 @@ def _minimize_wall_time(
     the GPUs are busy nearly all of the time. For small sweeps, the search is repeated with several starting points.
     """
 
-    def ends(workers: Mapping[str, int]) -> float:
-        return wall_hours(todo, replace(cluster, workers=workers))
+    def wall_time(workers: Mapping[str, int]) -> float:
+        return wall_hours(todo, replace(allocation, workers=workers))
 
     def at_least(width: int) -> dict[str, int]:
-        return {key: next((size for size in known if size >= width), known[-1]) for key, known in sizes.items()}
+        return {
+            key: next((count for count in possible if count >= width), possible[-1]) for key, possible in counts.items()
+        }
 
-    def improved(chosen: dict[str, int]) -> dict[str, int]:
-        best, before = ends(chosen), math.inf
-        while best < before * CONVERGENCE_RATIO and best * CONVERGENCE_RATIO > total_device_hours(todo) / cluster.gpus:
+    def improve(chosen: dict[str, int]) -> dict[str, int]:
+        best, before = wall_time(chosen), math.inf
+        while (
+            best < before * CONVERGENCE_RATIO and best * CONVERGENCE_RATIO > total_device_hours(todo) / allocation.gpus
+        ):
             before = best
-            for keys in forms:
-                for size in sizes[keys[0]]:
-                    tried = chosen | dict.fromkeys(keys, size)
-                    if tried != chosen and (ended := ends(tried)) < best:
-                        best, chosen = ended, tried
+            for keys in groups:
+                for count in counts[keys[0]]:
+                    tried = chosen | dict.fromkeys(keys, count)
+                    if tried != chosen and (tried_hours := wall_time(tried)) < best:
+                        best, chosen = tried_hours, tried
         return chosen
 
-    alike = defaultdict[object, list[PlannedRun]](list)
+    similar = defaultdict[object, list[PlannedRun]](list)
     for run in todo:
-        alike[run.cost.form, tuple(sizes[run.key])].append(run)
-    forms = [[run.key for run in runs] for runs in alike.values()]
-    options = [sizes[keys[0]] for keys in forms]
+        similar[run.cost.form, tuple(counts[run.key])].append(run)
+    groups = [[run.key for run in runs] for runs in similar.values()]
+    options = [counts[keys[0]] for keys in groups]
     if math.prod(map(len, options)) * len(todo) <= MAX_SIMULATED_RUNS:
-        each = (dict(zip(map(tuple, forms), widths, strict=True)) for widths in product(*options))
-        return min(({key: width for keys, width in one.items() for key in keys} for one in each), key=ends)
-    forms = [
+        combinations = (dict(zip(map(tuple, groups), widths, strict=True)) for widths in product(*options))
+        return min(
+            ({key: width for keys, width in combination.items() for key in keys} for combination in combinations),
+            key=wall_time,
+        )
+    groups = [
         [run.key for run in runs]
-        for runs in alike.values()
+        for runs in similar.values()
         if total_device_hours(runs) >= MIN_GROUP_FRACTION * total_device_hours(todo)
     ]
-    starts = sorted(map(at_least, sorted({size for known in sizes.values() for size in known})), key=ends)
-    return min(map(improved, starts[: max(1, RESTART_BUDGET_RUNS // len(todo))]), key=ends)
+    starts = sorted(map(at_least, sorted({count for possible in counts.values() for count in possible})), key=wall_time)
+    return min(map(improve, starts[: max(1, RESTART_BUDGET_RUNS // len(todo))]), key=wall_time)
 
 
-def _counts_filling_nodes(sizes: list[int], a_node: int) -> list[int]:
+def _counts_filling_nodes(counts: list[int], per_node: int) -> list[int]:
     """Keep the numbers of GPUs that fit into one node or fill whole nodes; if there are none, keep all numbers."""
-    return [size for size in sizes if size <= a_node or size % a_node == 0] or sizes
+    return [count for count in counts if count <= per_node or count % per_node == 0] or counts
 
 
 def fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int, float]:
@@ -139,22 +149,22 @@ def runs_needing_recomputation(plan: Plan, workers: Mapping[str, int], memory_gb
 
 
 def _counts_fitting_memory(
-    run: PlannedRun, specs: Mapping[str, Spec], sizes: Sequence[int], memory_gb: float
+    run: PlannedRun, specs: Mapping[str, Spec], counts: Sequence[int], memory_gb: float
 ) -> list[int]:
-    found, needed_gb = list[int](), dict[int, float]()
+    fitting, needed_gb = list[int](), dict[int, float]()
     for recomputes in (False, True):
-        if not found:
-            needed_gb = {workers: peak_gpu_bytes(run.spec, specs, workers, recomputes) / 1e9 for workers in sizes}
-            found = [workers for workers, needed in needed_gb.items() if needed <= memory_gb]
-    if not found:
-        most = sizes[-1]
+        if not fitting:
+            needed_gb = {workers: peak_gpu_bytes(run.spec, specs, workers, recomputes) / 1e9 for workers in counts}
+            fitting = [workers for workers, needed in needed_gb.items() if needed <= memory_gb]
+    if not fitting:
+        most = counts[-1]
         each = f"on each of {most} GPUs" if most > 1 else "on one GPU"
         name = run.cells[0] if run.cells else run.key
         raise ConfigError(
             f"{run.kind} {name} needs {needed_gb[most]:.0f} GB {each}, but each has {memory_gb:g} GB; "
             "use more GPUs, or larger ones"
         )
-    return found
+    return fitting
 
 
 def _possible_worker_counts(run: PlannedRun, specs: Mapping[str, Spec], gpus: int) -> list[int]:
@@ -167,11 +177,11 @@ def _possible_worker_counts(run: PlannedRun, specs: Mapping[str, Spec], gpus: in
 def _counts_dividing_batch(update_batch: int, statistics_batch: int, gpus: int) -> list[int]:
     """Return all numbers of GPUs, up to `gpus`, among which a `BatchPlan` can divide the batch evenly."""
 
-    def plans(workers: int) -> bool:
+    def divides(workers: int) -> bool:
         try:
             BatchPlan(update_batch, statistics_batch, workers)
         except BatchPlanError:
             return False
         return True
 
-    return [workers for workers in range(1, gpus + 1) if plans(workers)]
+    return [workers for workers in range(1, gpus + 1) if divides(workers)]

@@ -26,13 +26,15 @@ class WorkerSlot(NamedTuple):
 class _Node:
     """The resources of a node, and how much of each is free, in ten-thousandths."""
 
-    has: NodeResources
+    resources: NodeResources
     cpus: int
     devices: list[int]
 
     @classmethod
-    def empty(cls, has: NodeResources) -> _Node:
-        return cls(has, _to_units(has.get("CPU", 0.0)), [UNITS_PER_CPU_OR_GPU] * int(has.get("GPU", 0.0)))
+    def empty(cls, resources: NodeResources) -> _Node:
+        return cls(
+            resources, _to_units(resources.get("CPU", 0.0)), [UNITS_PER_CPU_OR_GPU] * int(resources.get("GPU", 0.0))
+        )
 
 
 class ClusterCapacity:
@@ -45,63 +47,63 @@ class ClusterCapacity:
 
     def __init__(self, nodes: Mapping[str, NodeResources]) -> None:
         """Start with all nodes free; `nodes` maps Ray's id of each node, which is never reused, to its resources."""
-        self._nodes = {name: _Node.empty(has) for name, has in nodes.items()}
+        self._nodes = {name: _Node.empty(resources) for name, resources in nodes.items()}
 
-    def follow(self, nodes: Mapping[str, NodeResources]) -> tuple[int, int]:
+    def update_nodes(self, nodes: Mapping[str, NodeResources]) -> tuple[int, int]:
         """Replace the nodes by those that are alive now; return how many have disappeared and how many are new."""
         gone, new = len(self._nodes.keys() - nodes.keys()), len(nodes.keys() - self._nodes.keys())
-        self._nodes = {name: self._nodes.get(name) or _Node.empty(has) for name, has in nodes.items()}
+        self._nodes = {name: self._nodes.get(name) or _Node.empty(resources) for name, resources in nodes.items()}
         return gone, new
 
     def fits(self, demand: ResourceDemand) -> bool:
         """Return whether the cluster would have enough resources for a run if it executed no other run."""
-        return ClusterCapacity({name: node.has for name, node in self._nodes.items()}).take(demand) is not None
+        return ClusterCapacity({name: node.resources for name, node in self._nodes.items()}).reserve(demand) is not None
 
-    def take(self, demand: ResourceDemand) -> tuple[WorkerSlot, ...] | None:
+    def reserve(self, demand: ResourceDemand) -> tuple[WorkerSlot, ...] | None:
         """Reserve resources for every worker and return them; if there is not enough for all workers, return None."""
         if demand.workers > 1:
-            for name in sorted(self._nodes, key=self._free):
-                slots = self._slots(demand, [name])
+            for name in sorted(self._nodes, key=self._free_units):
+                slots = self._reserve_slots(demand, [name])
                 if slots is not None:
                     return slots
-        return self._slots(demand, list(self._nodes))
+        return self._reserve_slots(demand, list(self._nodes))
 
-    def give(self, slots: Iterable[WorkerSlot]) -> None:
+    def release(self, slots: Iterable[WorkerSlot]) -> None:
         """Release the resources of a run, except on nodes that have disappeared."""
         for slot in slots:
             if slot.node in self._nodes:
-                self._move(slot, +1)
+                self._change_free_units(slot, +1)
 
-    def _free(self, name: str) -> tuple[int, int]:
+    def _free_units(self, name: str) -> tuple[int, int]:
         node = self._nodes[name]
         return sum(node.devices), node.cpus
 
-    def _slots(self, demand: ResourceDemand, node_names: Sequence[str]) -> tuple[WorkerSlot, ...] | None:
+    def _reserve_slots(self, demand: ResourceDemand, node_names: Sequence[str]) -> tuple[WorkerSlot, ...] | None:
         slots: list[WorkerSlot] = []
         while len(slots) < demand.workers:
-            slot = self._slot(_to_units(demand.cpus), _to_units(demand.gpu), node_names)
+            slot = self._reserve_slot(_to_units(demand.cpus), _to_units(demand.gpu), node_names)
             if slot is None:
-                self.give(slots)
+                self.release(slots)
                 return None
             slots.append(slot)
         return tuple(slots)
 
-    def _slot(self, cpus: int, gpu: int, node_names: Sequence[str]) -> WorkerSlot | None:
+    def _reserve_slot(self, cpus: int, gpu: int, node_names: Sequence[str]) -> WorkerSlot | None:
         fitting = [
-            (left, name, device)
+            (free, name, device)
             for name in node_names
             if self._nodes[name].cpus >= cpus
-            for device, left in (enumerate(self._nodes[name].devices) if gpu else [(-1, 0)])
-            if left >= gpu
+            for device, free in (enumerate(self._nodes[name].devices) if gpu else [(-1, 0)])
+            if free >= gpu
         ]
         if not fitting:
             return None
         _, name, device = min(fitting)
         slot = WorkerSlot(name, cpus, device if gpu else None, gpu)
-        self._move(slot, -1)
+        self._change_free_units(slot, -1)
         return slot
 
-    def _move(self, slot: WorkerSlot, sign: int) -> None:
+    def _change_free_units(self, slot: WorkerSlot, sign: int) -> None:
         node = self._nodes[slot.node]
         node.cpus += sign * slot.cpus
         if slot.device is not None:
@@ -111,16 +113,16 @@ class ClusterCapacity:
 def check_demands_fit(nodes: Sequence[NodeResources], demands: Iterable[ResourceDemand]) -> None:
     """Raise ConfigError if a run needs more than the whole cluster has, because it would otherwise wait for ever."""
     named = {str(number): node for number, node in enumerate(nodes)}
-    for demand in sorted(set(demands), key=lambda one: (one.workers, one.gpu)):
-        if ClusterCapacity(named).take(demand) is not None:
+    for demand in sorted(set(demands), key=lambda demand: (demand.workers, demand.gpu)):
+        if ClusterCapacity(named).reserve(demand) is not None:
             continue
-        one, capacity, places = replace(demand, workers=1), ClusterCapacity(named), 0
-        while capacity.take(one) is not None:
+        one_worker, capacity, places = replace(demand, workers=1), ClusterCapacity(named), 0
+        while capacity.reserve(one_worker) is not None:
             places += 1
         names = ("CPU", "GPU") if demand.gpu else ("CPU",)
-        has = "; ".join(" and ".join(f"{node.get(name, 0):g} {name}" for name in names) for node in nodes)
+        available = "; ".join(" and ".join(f"{node.get(name, 0):g} {name}" for name in names) for node in nodes)
         raise ConfigError(
-            f"a run asks for {describe_demand(demand)}, but Ray's nodes have {has}: room for {places}",
+            f"a run asks for {describe_demand(demand)}, but Ray's nodes have {available}: room for {places}",
             "lower HARNESS_WORKERS or HARNESS_THREADS",
         )
 

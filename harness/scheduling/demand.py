@@ -39,21 +39,21 @@ def resource_demands(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
     """
     if gpus.memory_gb is None:  # no node reported the memory of its GPUs
         gpus = replace(gpus, memory_gb=plan.speeds.machine.memory_gb)
-    planned, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores_per_gpu
+    runs_by_key, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores_per_gpu
     crowded = len(plan.missing) > gpus.count
-    demand_of = {}
-    chosen = choose_worker_counts(plan, plan.missing, gpus, site.workers)
-    full = runs_needing_recomputation(plan, chosen, gpus.memory_gb) if gpus.count else ()
-    for key, workers in chosen.items():
+    demands = {}
+    worker_counts = choose_worker_counts(plan, plan.missing, gpus, site.workers)
+    recomputing = runs_needing_recomputation(plan, worker_counts, gpus.memory_gb) if gpus.count else ()
+    for key, workers in worker_counts.items():
         if workers > 1 or not gpus.count:
             gpu = 1.0 if gpus.count else 0.0
-            demand_of[key] = ResourceDemand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in full)
+            demands[key] = ResourceDemand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in recomputing)
         else:
-            small = crowded and is_small_run(planned[key], planned)
-            share = site.gpu_share or (choose_gpu_share(plan, planned[key], gpus.memory_gb) if small else 1.0)
+            small = crowded and is_small_run(runs_by_key[key], runs_by_key)
+            share = site.gpu_share or (choose_gpu_share(plan, runs_by_key[key], gpus.memory_gb) if small else 1.0)
             cpus = max(1, int(threads * share))
-            demand_of[key] = ResourceDemand(workers=1, cpus=cpus, gpu=share, recomputes=key in full)
-    return demand_of
+            demands[key] = ResourceDemand(workers=1, cpus=cpus, gpu=share, recomputes=key in recomputing)
+    return demands
 
 
 @dataclass(frozen=True)
@@ -71,9 +71,9 @@ class RehearsedRuns:
 
         If a full run has already finished, its resources are computed as if it still had to be executed.
         """
-        anew = replace(self.plan, runs=tuple(replace(run, status="missing") for run in self.plan.runs))
-        asked = resource_demands(anew, site, gpus) | resource_demands(self.plan, site, gpus)
-        return {short: asked[run] for short, run in self.full_run_keys.items() if run in asked}
+        all_missing = replace(self.plan, runs=tuple(replace(run, status="missing") for run in self.plan.runs))
+        full_demands = resource_demands(all_missing, site, gpus) | resource_demands(self.plan, site, gpus)
+        return {short: full_demands[run] for short, run in self.full_run_keys.items() if run in full_demands}
 
 
 def summarize_demands(demands: Collection[ResourceDemand]) -> str:
@@ -81,10 +81,12 @@ def summarize_demands(demands: Collection[ResourceDemand]) -> str:
 
     Return an empty text if no run uses several GPUs or computes activations twice.
     """
-    wide = Counter(one.workers for one in demands if one.gpu and one.workers > 1)
-    told = [f"runs on {gpus} GPUs each: {runs}" for gpus, runs in wide.items()]
-    saving = sum(one.recomputes for one in demands)
-    return ", ".join([*told, *([f"runs that recompute activations to fit into memory: {saving}"] if saving else [])])
+    runs_by_gpus = Counter(demand.workers for demand in demands if demand.gpu and demand.workers > 1)
+    parts = [f"runs on {gpus} GPUs each: {runs}" for gpus, runs in runs_by_gpus.items()]
+    recomputing = sum(demand.recomputes for demand in demands)
+    return ", ".join(
+        [*parts, *([f"runs that recompute activations to fit into memory: {recomputing}"] if recomputing else [])]
+    )
 
 
 def describe_demand(demand: ResourceDemand) -> str:

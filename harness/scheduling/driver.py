@@ -86,55 +86,57 @@ def execute_plan(
         from harness.scheduling.watchdog import Watchdog  # noqa: PLC0415
 
         gpus = summarize_gpus(nodes)
-        demand_of = rehearsed.demands(site, gpus) if rehearsed else resource_demands(plan, site, gpus)
-        check_demands_fit(nodes, demand_of.values())
-        if wide := summarize_demands(demand_of.values()):
-            say(wide)
+        demands = rehearsed.demands(site, gpus) if rehearsed else resource_demands(plan, site, gpus)
+        check_demands_fit(nodes, demands.values())
+        if summary := summarize_demands(demands.values()):
+            say(summary)
         _write_specs(plan, site.runs)
-        attempts = RetryCounter(site.runs, rehearsed is not None, say)
-        sweep_started = time.monotonic()
+        retries = RetryCounter(site.runs, rehearsed is not None, say)
+        execution_started = time.monotonic()
         site.ray_folder.mkdir(parents=True, exist_ok=True)
-        with ExitStack() as held:
-            scratch = held.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray_folder))
-            stop = Path(scratch) / "stop"
+        with ExitStack() as stack:
+            scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray_folder))
+            stop_file = Path(scratch) / "stop"
             scheduler = Scheduler(
                 plan.missing,
                 _satisfied_dependencies(plan),
                 partial(_poll_status, site.runs),
-                demand_of,
-                partial(usable_nodes, stop),
-                attempts,
+                demands,
+                partial(usable_nodes, stop_file),
+                retries,
                 say,
                 partial(delete_features, site.runs, Path(scratch)),
             )
             scheduler.begun = set() if begun is None else begun
-            scheduler.searches = searches = make_early_stoppers(plan, site.runs, say) if rehearsed is None else []
+            scheduler.early_stoppers = early_stoppers = (
+                make_early_stoppers(plan, site.runs, say) if rehearsed is None else []
+            )
             write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
-            held.callback(Heartbeat(Path(scratch)).stop)
-            rungs = [search.lines for search in searches]
-            held.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, rungs))
-            held.enter_context(HeadMonitor(head_liveness_check(), partial(_exit_without_head, held)))
-            shutdown.let_runs_finish(stop, scheduler.close, say)
-            context = replace(_make_run_context(site), stop=str(stop), rehearsal=rehearsed is not None)
-            if searches:  # their trainings are compared by this accuracy
+            stack.callback(Heartbeat(Path(scratch)).stop)
+            describe_rungs = [stopper.describe_rungs for stopper in early_stoppers]
+            stack.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, describe_rungs))
+            stack.enter_context(HeadMonitor(head_liveness_check(), partial(_exit_without_head, stack)))
+            shutdown.let_runs_finish(stop_file, scheduler.close, say)
+            context = replace(_make_run_context(site), stop=str(stop_file), rehearsal=rehearsed is not None)
+            if early_stoppers:  # their trainings are compared by this accuracy
                 context = replace(context, online_knn=True)
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSAL_RANK_TIMEOUT_S, checkpoint_seconds=0.0)
-            noting = FailureCallback(attempts, scheduler.trial_started, partial(exclude_node, stop))
+            failures = FailureCallback(retries, scheduler.on_trial_start, partial(exclude_node, stop_file))
             # Only Ray Train abandons places, and looking for them reads the reservations of all runs so far.
-            releasing = [PlacementGroupCleanup()] if any(demand.workers > 1 for demand in demand_of.values()) else []
-            _run_tuner(scheduler, [noting, Watchdog(site.runs, say), *releasing], context, scratch)
+            cleanup = [PlacementGroupCleanup()] if any(demand.workers > 1 for demand in demands.values()) else []
+            _run_tuner(scheduler, [failures, Watchdog(site.runs, say), *cleanup], context, scratch)
         ended = time.monotonic()
         shutdown.raise_if_stopped()
-    if not scheduler.complete:
+    if not scheduler.is_complete:
         raise KeyboardInterrupt  # Tune returns without an error when it is interrupted
-    reasons = {run.key: attempts.failure_reason(run.key) for run in scheduler.failed if attempts.spent(run.key)}
+    reasons = {run.key: retries.failure_reason(run.key) for run in scheduler.failed if retries.is_exhausted(run.key)}
     return DriverOutcome(
         tuple(scheduler.failed),
         tuple(scheduler.skipped),
         reasons,
-        sweep_started - started,
-        ended - sweep_started,
+        execution_started - started,
+        ended - execution_started,
         gpus,
     )
 
@@ -156,13 +158,13 @@ def _run_tuner(scheduler: Scheduler, callbacks: list[Callback], context: RunCont
     """
     from ray import tune  # noqa: PLC0415  # Ray has started by now
 
-    from harness.scheduling.scheduler import InOrderTrialScheduler, trial_resources  # noqa: PLC0415  # Ray has started by now
+    from harness.scheduling.scheduler import InOrderTrialScheduler, trial_resources  # noqa: PLC0415  # imports Tune
 
     # By default, Tune starts one trial after the other, which takes half an hour for hundreds of GPUs.
     os.environ.setdefault("TUNE_MAX_PENDING_TRIALS_PG", str(MAX_PENDING_TRIALS))
     tune.Tuner(
         tune.with_resources(
-            partial(_trainable, context=context, scratch=scratch), partial(trial_resources, stop=context.stop)
+            partial(_trainable, context=context, scratch=scratch), partial(trial_resources, stop_file=context.stop)
         ),
         tune_config=tune.TuneConfig(
             scheduler=InOrderTrialScheduler(),
@@ -189,12 +191,12 @@ def _trainable(config: dict[str, Any], context: RunContext, scratch: str) -> Non
     run_trial(config, context, scratch)
 
 
-def _exit_without_head(held: ExitStack) -> None:
+def _exit_without_head(stack: ExitStack) -> None:
     """End this process when the head of Ray is lost, because calls to Ray in the main thread would never return."""
     with suppress(OSError):  # Ray Tune may still write to the temporary folder while it is being removed
-        held.close()
-    gone = f"Ray's head, or the raylet of this machine, has not answered for {HEAD_TIMEOUT_S:g} s"
-    print(f"harness: {gone}, so this sweep ends; {RESUME_HINT}", file=sys.stderr, flush=True)
+        stack.close()
+    problem = f"Ray's head, or the raylet of this machine, has not answered for {HEAD_TIMEOUT_S:g} s"
+    print(f"harness: {problem}, so this sweep ends; {RESUME_HINT}", file=sys.stderr, flush=True)
     os._exit(1)
 
 

@@ -57,13 +57,13 @@ class _Training:
 
 def make_tune_scheduler(search: SearchConfig) -> TrialScheduler:
     """Return the scheduler of Ray Tune that a search uses; for this scheduler, rung r is at the time REDUCTION ** r."""
-    told: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
+    options: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
     if search.scheduler == "asha":
         return AsyncHyperBandScheduler(
-            **told, max_t=REDUCTION_FACTOR ** len(RUNG_FRACTIONS["asha"]), reduction_factor=REDUCTION_FACTOR
+            **options, max_t=REDUCTION_FACTOR ** len(RUNG_FRACTIONS["asha"]), reduction_factor=REDUCTION_FACTOR
         )
     # the rule must not pause trainings itself, so it gets an infinite time between two pauses
-    return MedianStoppingRule(**told, min_time_slice=math.inf) if search.scheduler == "median" else FIFOScheduler()
+    return MedianStoppingRule(**options, min_time_slice=math.inf) if search.scheduler == "median" else FIFOScheduler()
 
 
 class EarlyStopper:
@@ -76,92 +76,94 @@ class EarlyStopper:
     def __init__(
         self, name: str, search: SearchConfig, plan: Plan, runs: RunsFolder, say: Callable[[str], None]
     ) -> None:
-        self._began = self._saved = time.monotonic()
+        self._started_at = self._saved_at = time.monotonic()
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
-        self._parts, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
+        self._fractions, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
         missing = {run.key: run for run in plan.missing}
         self._trainings = {
             member.subject_key: _Training(member.subject_key, int(spec.updates), missing.get(member.subject_key))
             for member in expand_table(name, plan.profile).members
             if (spec := member.pretraining)
         }
-        self._own = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
-        self._unbegun = {key for key in self._own if missing[key].status == "missing"}
+        self._stoppable = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
+        self._not_started = {key for key in self._stoppable if missing[key].status == "missing"}
         self._stopped = read_stopped_trainings(name, plan.profile)
         self._earlier_hours = read_elapsed_hours(name, plan.profile)
-        self._next = [0] * len(self._parts)  # for each rung, the position of the training that is judged next
-        self._judged = [0] * len(self._parts)
+        self._next_to_judge = [0] * len(
+            self._fractions
+        )  # for each rung, the position of the training that is judged next
+        self._judged = [0] * len(self._fractions)
         for training in self._trainings.values():
             self._scheduler.on_trial_add(None, training)
-            self._read(training)
+            self._read_rungs(training)
         self._judge()
 
-    def begin(self, key: str) -> int | None:
+    def on_run_start(self, key: str) -> int | None:
         """Note that a run begins; return the update of its next rung, or None if it continues to its end."""
-        self._unbegun.discard(key)
-        if key not in self._own or self._trainings[key].passed == len(self._parts):
+        self._not_started.discard(key)
+        if key not in self._stoppable or self._trainings[key].passed == len(self._fractions):
             return None
-        return self._update_of(self._trainings[key], self._trainings[key].passed)
+        return self._rung_update(self._trainings[key], self._trainings[key].passed)
 
-    def returned(self, key: str, *, ended: bool) -> None:
+    def on_run_return(self, key: str, *, ended: bool) -> None:
         """Read the accuracies of a run on which no process works any more; `ended` means that none will follow."""
         if (training := self._trainings.get(key)) is not None:
-            self._read(training)
+            self._read_rungs(training)
             training.run = None if ended else training.run
             self._judge()
 
-    def holds(self, key: str) -> bool:
+    def is_paused(self, key: str) -> bool:
         """Return whether a run waits at a rung until earlier trials have reached it too."""
-        return key in self._own and len(self._trainings[key].reached) > self._trainings[key].passed
+        return key in self._stoppable and len(self._trainings[key].reached) > self._trainings[key].passed
 
     def has_stopped(self, key: str) -> bool:
         """Return whether the search does not continue a run."""
-        return key in self._own and key in self._stopped
+        return key in self._stoppable and key in self._stopped
 
-    def count_time(self, now: float) -> None:
+    def check_time_budget(self, now: float) -> None:
         """Count the time until `now` on the monotonic clock; once the time is over, begin no more trainings."""
-        hours = self._earlier_hours + (now - self._began) / 3600
-        over = self._search.is_over(hours) and bool(self._unbegun)
-        if over or now - self._saved >= SAVE_INTERVAL_S:
-            self._saved = now
+        hours = self._earlier_hours + (now - self._started_at) / 3600
+        over = self._search.is_over(hours) and bool(self._not_started)
+        if over or now - self._saved_at >= SAVE_INTERVAL_S:
+            self._saved_at = now
             with suppress(OSError):  # shared storage fails now and then, and the time is saved again soon
                 write_json(elapsed_hours_path(self._name, self._profile), hours)
         if over:
-            self._say(f"{self._name}: its time is over; trainings that do not begin: {len(self._unbegun)}")
-            self._stop(dict.fromkeys(self._unbegun, 0))
-            self._unbegun = set()
+            self._say(f"{self._name}: its time is over; trainings that do not begin: {len(self._not_started)}")
+            self._stop(dict.fromkeys(self._not_started, 0))
+            self._not_started = set()
             self._judge()
 
-    def lines(self) -> list[str]:
+    def describe_rungs(self) -> list[str]:
         """Return a line for each rung that says how many trainings were compared, and how many have continued."""
         return [
-            f"{self._name}, rung at {part:.0%}: {judged} compared, "
-            f"{sum(one.passed > rung for one in self._trainings.values())} continued"
-            for rung, (part, judged) in enumerate(zip(self._parts, self._judged, strict=True))
+            f"{self._name}, rung at {fraction:.0%}: {judged} compared, "
+            f"{sum(training.passed > rung for training in self._trainings.values())} continued"
+            for rung, (fraction, judged) in enumerate(zip(self._fractions, self._judged, strict=True))
         ]
 
-    def _update_of(self, training: _Training, rung: int) -> int:
-        return int(self._parts[rung] * training.updates)
+    def _rung_update(self, training: _Training, rung: int) -> int:
+        return int(self._fractions[rung] * training.updates)
 
-    def _read(self, training: _Training) -> None:
+    def _read_rungs(self, training: _Training) -> None:
         """Add the rungs that a training has reached, with the first accuracy from the rung's update on."""
         # if storage does not answer, the training continues to its next measurement, and is then read again
         with suppress(OSError, RecordError):
             points = read_accuracies(self._runs, training.trial_id, self._search)
-            for rung in range(len(training.reached), len(self._parts)):
-                training.reached += [point for point in points if point[0] >= self._update_of(training, rung)][:1]
+            for rung in range(len(training.reached), len(self._fractions)):
+                training.reached += [point for point in points if point[0] >= self._rung_update(training, rung)][:1]
 
     def _judge(self) -> None:
         """At each rung, judge the trainings in order, up to the first one that is still on its way there."""
         order = list(self._trainings.values())
-        for rung in range(len(self._parts)):
-            for training in order[self._next[rung] : self._next[rung - 1] if rung else None]:
+        for rung in range(len(self._fractions)):
+            for training in order[self._next_to_judge[rung] : self._next_to_judge[rung - 1] if rung else None]:
                 if training.passed == rung:
                     if len(training.reached) > rung:
                         self._compare(training, rung)
                     elif training.run is not None:
                         break
-                self._next[rung] += 1
+                self._next_to_judge[rung] += 1
 
     def _compare(self, training: _Training, rung: int) -> None:
         key, (update, accuracy) = training.trial_id, training.reached[rung]
@@ -169,9 +171,9 @@ class EarlyStopper:
         result = {"time": REDUCTION_FACTOR**rung, "accuracy": accuracy}
         if self._scheduler.on_trial_result(None, training, result) != TrialScheduler.STOP:
             training.passed += 1
-        elif training.run is not None and key in self._own:
-            found = f"{self._search.metric} {accuracy:.1f}"
-            self._say(f"stopped early: {run_title(training.run)} at update {update} with {found}; others are better")
+        elif training.run is not None and key in self._stoppable:
+            score = f"{self._search.metric} {accuracy:.1f}"
+            self._say(f"stopped early: {run_title(training.run)} at update {update} with {score}; others are better")
             with suppress(OSError):  # without this file, MLflow shows the run as running
                 (self._runs.attempt_folder(key) / STOPPED_EARLY_FILE).touch()
             self._stop({key: update})

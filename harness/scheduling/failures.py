@@ -49,13 +49,13 @@ def describe_lost_rank(failures: Mapping[int, BaseException]) -> str | None:
     """
     if not all(is_worker_lost(error) for error in failures.values()):
         return None
-    gone = {rank: error for rank, error in failures.items() if isinstance(error, RayError | RayTrainError)} or failures
-    rank, error = min(gone.items())
-    words = describe_lost_worker(error)
-    waited = (
-        ", or another rank did not answer in time" if words == PROCESS_DIED_MESSAGE else ""
+    dead = {rank: error for rank, error in failures.items() if isinstance(error, RayError | RayTrainError)} or failures
+    rank, error = min(dead.items())
+    reason = describe_lost_worker(error)
+    hint = (
+        ", or another rank did not answer in time" if reason == PROCESS_DIED_MESSAGE else ""
     )  # NCCL ends ranks that wait too long
-    return f"rank {rank}: {words}{waited}"
+    return f"rank {rank}: {reason}{hint}"
 
 
 def describe_lost_worker(error: BaseException) -> str:

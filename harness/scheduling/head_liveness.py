@@ -34,9 +34,9 @@ def accepts_connections(address: str) -> bool:
 class HeadMonitor:
     """Calls the function `lost` from a background thread once `there` has returned False for LOST_SECONDS."""
 
-    def __init__(self, there: Callable[[], bool], lost: Callable[[], None]) -> None:
-        self._there, self._lost = there, lost
-        self._over = threading.Event()
+    def __init__(self, is_alive: Callable[[], bool], on_lost: Callable[[], None]) -> None:
+        self._is_alive, self._on_lost = is_alive, on_lost
+        self._closed = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="head", daemon=True)
 
     def __enter__(self) -> HeadMonitor:
@@ -44,27 +44,27 @@ class HeadMonitor:
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self._over.set()
+        self._closed.set()
 
     def _watch(self) -> None:
         answered = time.monotonic()
-        while not self._over.wait(POLL_INTERVAL_S):
-            if self._there():
+        while not self._closed.wait(POLL_INTERVAL_S):
+            if self._is_alive():
                 answered = time.monotonic()
             elif time.monotonic() - answered >= HEAD_TIMEOUT_S:
-                self._lost()
+                self._on_lost()
                 return
 
 
 def head_liveness_check() -> Callable[[], bool]:
     """Return a function that says whether the head of Ray and the node of this process are alive; runs need both."""
-    here = ray.get_runtime_context()
-    head, own = here.gcs_address, here.get_node_id()
+    context = ray.get_runtime_context()
+    head, own_node = context.gcs_address, context.get_node_id()
 
-    def there() -> bool:
+    def is_alive() -> bool:
         try:
-            return accepts_connections(head) and own in alive_nodes()
+            return accepts_connections(head) and own_node in alive_nodes()
         except (RayError, RuntimeError):  # Ray's head process answered, but Ray failed afterwards
             return False
 
-    return there
+    return is_alive

@@ -29,25 +29,25 @@ def draining_nodes() -> set[str]:
     return set(ray._private.state.state.get_draining_nodes())
 
 
-def exclude_node(stop: str | Path, node: str) -> None:
-    """Tell the sweep with the stop file `stop` not to use a node; unlike draining, this leaves the node to others."""
-    folder = Path(f"{stop}-refused")
+def exclude_node(stop_file: str | Path, node: str) -> None:
+    """Tell the sweep with the stop file `stop_file` not to use a node; unlike draining, this leaves the node to others."""
+    folder = Path(f"{stop_file}-refused")
     with suppress(OSError):  # shared storage fails now and then; the next run on the node tries again
         folder.mkdir(exist_ok=True)
         (folder / node).touch()
 
 
-def excluded_nodes(stop: str | Path) -> set[str]:
-    """Return the ids of the nodes that the sweep with the stop file `stop` must not use."""
+def excluded_nodes(stop_file: str | Path) -> set[str]:
+    """Return the ids of the nodes that the sweep with the stop file `stop_file` must not use."""
     try:
-        return set(os.listdir(f"{stop}-refused"))
+        return set(os.listdir(f"{stop_file}-refused"))
     except OSError:
         return set()
 
 
-def node_label_selector(stop: str) -> dict[str, str] | None:
+def node_label_selector(stop_file: str) -> dict[str, str] | None:
     """Return the label selector with which Ray places nothing on refused nodes; None if there are no such nodes."""
-    nodes = ",".join(sorted(excluded_nodes(stop)))
+    nodes = ",".join(sorted(excluded_nodes(stop_file)))
     return {"ray.io/node-id": f"!in({nodes})"} if nodes else None
 
 
@@ -56,31 +56,35 @@ def current_node_id() -> str:
     return str(ray.get_runtime_context().get_node_id()) if ray.is_initialized() else ""
 
 
-def node_resources(patience_s: float = NODE_TIMEOUT_S) -> list[dict[str, float]]:
+def node_resources(timeout_s: float = NODE_TIMEOUT_S) -> list[dict[str, float]]:
     """Return the resources of each node that is alive, as Ray reports them, with additional facts about its GPUs."""
-    has = alive_nodes()
-    ask = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(list_local_gpus)
-    silent = [node for node, there in has.items() if there.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in there]
-    node_of = {ask.options(scheduling_strategy=pin_to_node(node)).remote(): node for node in silent}
-    ready = ray.wait(list(node_of), num_returns=len(node_of), timeout=patience_s)[0] if node_of else []
+    by_node = alive_nodes()
+    list_gpus = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(list_local_gpus)
+    gpu_nodes = [
+        node for node, resources in by_node.items() if resources.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in resources
+    ]
+    node_by_answer = {list_gpus.options(scheduling_strategy=pin_to_node(node)).remote(): node for node in gpu_nodes}
+    ready = (
+        ray.wait(list(node_by_answer), num_returns=len(node_by_answer), timeout=timeout_s)[0] if node_by_answer else []
+    )
     for answer in ready:
         with suppress(RayError):  # a node that cannot report its GPUs is still used; runs will show whether it works
-            has[node_of[answer]] |= extra_gpu_resources(ray.get(answer))
-    return list(has.values())
+            by_node[node_by_answer[answer]] |= extra_gpu_resources(ray.get(answer))
+    return list(by_node.values())
 
 
 def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
     return NodeAffinitySchedulingStrategy(node, soft=False)
 
 
-def usable_nodes(stop: Path) -> dict[str, dict[str, float]]:
+def usable_nodes(stop_file: Path) -> dict[str, dict[str, float]]:
     """Return the resources of each node that is alive and stays; ask the runs on all other living nodes to stop.
 
     Runs that are asked to stop save their progress, and continue on another node.
     """
-    gone = draining_nodes()
-    for node in gone:
+    unusable = draining_nodes()
+    for node in unusable:
         with suppress(OSError):  # shared storage fails now and then, and this function is called again after seconds
-            Path(f"{stop}-{node}").touch()
-    gone |= excluded_nodes(stop)
-    return {node: resources for node, resources in alive_nodes().items() if node not in gone}
+            Path(f"{stop_file}-{node}").touch()
+    unusable |= excluded_nodes(stop_file)
+    return {node: resources for node, resources in alive_nodes().items() if node not in unusable}

@@ -30,12 +30,12 @@ def release_abandoned_placement_groups() -> None:
 class PlacementGroupCleanup(Callback):
     """Regularly releases the places of runs that have died, so that their next attempts can use these places."""
 
-    EVERY_SECONDS = 15.0
+    INTERVAL_S = 15.0
 
     def __init__(self) -> None:
-        self._looked = time.monotonic()
+        self._polled_at = time.monotonic()
 
     def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
-        if time.monotonic() - self._looked >= self.EVERY_SECONDS:
+        if time.monotonic() - self._polled_at >= self.INTERVAL_S:
             release_abandoned_placement_groups()
-            self._looked = time.monotonic()
+            self._polled_at = time.monotonic()

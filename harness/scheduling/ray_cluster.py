@@ -50,15 +50,15 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)
     # hide Ray's messages about failed nodes, because the scheduler reports these nodes in one line
     ray._private.worker._worker_logs_enabled = False
-    with ExitStack() as ending:
+    with ExitStack() as stack:
         if address is None or address == "local":
-            place = os.environ.get("RAY_TMPDIR")  # Ray itself also keeps its temporary files in RAY_TMPDIR
+            parent = os.environ.get("RAY_TMPDIR")  # Ray itself also keeps its temporary files in RAY_TMPDIR
             _start_local_ray(
-                ending.enter_context(TemporaryDirectory(prefix="ray-", dir=place, ignore_cleanup_errors=True))
+                stack.enter_context(TemporaryDirectory(prefix="ray-", dir=parent, ignore_cleanup_errors=True))
             )
         else:
             _join_cluster(address)
-        ending.callback(ray.shutdown)
+        stack.callback(ray.shutdown)
         yield
 
 
@@ -110,13 +110,13 @@ def _start_local_ray(folder: str) -> None:
 
 def _check_reachable(address: str) -> None:
     """Raise ConfigError if no Ray answers at the address; ray.init() would wait a long time before it fails."""
-    last = read_ray_address() if address == "auto" else address
-    if last is None:  # no cluster is running, and ray.init() will report this at once
+    resolved = read_ray_address() if address == "auto" else address
+    if resolved is None:  # no cluster is running, and ray.init() will report this at once
         return
     if address.startswith("ray://"):
         raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: ray:// addresses are not supported", "use host:6379")
     try:
-        server = parse_address(last)
+        server = parse_address(resolved)
     except ValueError:
         raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: must be host:port, auto or local") from None
     try:

@@ -54,44 +54,46 @@ class RetryCounter:
     ) -> None:
         self._runs, self._rehearsal, self._say, self._clock = runs, rehearsal, say, clock
         self._unplaced_since: dict[str, float] = {}
-        self._own: Counter[str] = Counter()
-        self._lost: Counter[str] = Counter()
-        self._made: Counter[str] = Counter()
-        self._reached: dict[str, str] = {}
-        self._what: dict[str, str] = {}
+        self._errors: Counter[str] = Counter()
+        self._lost_workers: Counter[str] = Counter()
+        self._failed_attempts: Counter[str] = Counter()
+        self._checkpoints: dict[str, str] = {}
+        self._reasons: dict[str, str] = {}
 
-    def note(self, key: str, error: BaseException) -> None:
+    def record_failure(self, key: str, error: BaseException) -> None:
         """Record that an attempt to execute the run `key` has ended with this error."""
         cause = _unwrap_cause(error)
         if isinstance(cause, PlacementError) and not self._unplaced_too_long(key, cause):
             return
         self._unplaced_since.pop(key, None)  # if the run waits for CPUs and GPUs again, that time is measured from 0
         lost = is_worker_lost(cause)
-        reached = self._last_checkpoint(key)
-        if lost and reached > self._reached.get(key, "") and not self._rehearsal:
-            self._lost[key] = 0
-        self._reached[key] = reached
-        (self._lost if lost else self._own)[key] += 1
-        self._made[key] += 1
-        self._what[key] = what = str(cause) if isinstance(cause, WorkerLostError) else self._words(key, cause, lost)
+        checkpoint = self._last_checkpoint(key)
+        if lost and checkpoint > self._checkpoints.get(key, "") and not self._rehearsal:
+            self._lost_workers[key] = 0
+        self._checkpoints[key] = checkpoint
+        (self._lost_workers if lost else self._errors)[key] += 1
+        self._failed_attempts[key] += 1
+        self._reasons[key] = reason = (
+            str(cause) if isinstance(cause, WorkerLostError) else self._describe_failure(key, cause, lost)
+        )
         line = {
             "time_unix_s": time.time(),
-            "node": self._node(key, error),
+            "node": self._find_host(key, error),
             "fault": "node or worker" if lost else "run",
-            "what": what,
+            "what": reason,
         }
         with suppress(OSError), (self._runs.run_folder(key) / "attempts.jsonl").open("a", encoding="utf-8") as file:
             # if the disk is full, attempts.jsonl lacks this attempt, but the attempt still counts
             file.write(json.dumps(line) + "\n")
 
-    def spent(self, key: str) -> bool:
+    def is_exhausted(self, key: str) -> bool:
         """Return whether the run has used up its retries."""
-        own_retries, lost_retries = (0, 1) if self._rehearsal else (ERROR_RETRIES, LOST_WORKER_RETRIES)
-        return self._own[key] > own_retries or self._lost[key] > lost_retries
+        error_retries, lost_retries = (0, 1) if self._rehearsal else (ERROR_RETRIES, LOST_WORKER_RETRIES)
+        return self._errors[key] > error_retries or self._lost_workers[key] > lost_retries
 
     def failure_reason(self, key: str) -> str:
         """Return why the last attempt failed, and how many attempts there were."""
-        return f"{self._what[key]} (attempt {self._made[key]}; see attempts.jsonl)"
+        return f"{self._reasons[key]} (attempt {self._failed_attempts[key]}; see attempts.jsonl)"
 
     def give_up(self, key: str) -> None:
         """Write the reason of the failure to the run's record, because the worker may have died before it could."""
@@ -114,10 +116,10 @@ class RetryCounter:
         try:
             names = [path.name for path in self._runs.attempt_folder(key).glob("checkpoints/checkpoint-*.pt")]
         except OSError:
-            return self._reached.get(key, "")
+            return self._checkpoints.get(key, "")
         return max(names, default="")
 
-    def _words(self, key: str, cause: BaseException, lost: bool) -> str:
+    def _describe_failure(self, key: str, cause: BaseException, lost: bool) -> str:
         if lost:
             return describe_lost_worker(cause)
         with suppress(RecordError, OSError):
@@ -126,11 +128,11 @@ class RetryCounter:
                 return record.error
         return f"{type(cause).__name__}: {last_error_line(cause)}"
 
-    def _node(self, key: str, error: BaseException) -> str:
+    def _find_host(self, key: str, error: BaseException) -> str:
         """Return the host on which an attempt ran, according to the lease of its process or Ray's error message."""
         owner = read_lease(self._runs.attempt_folder(key))
-        failure_reason = NODE_ADDRESS_PATTERN.search(str(error))
-        return owner.host if owner is not None else failure_reason[1] if failure_reason else "unknown"
+        address = NODE_ADDRESS_PATTERN.search(str(error))
+        return owner.host if owner is not None else address[1] if address else "unknown"
 
 
 class FailureCallback(Callback):
@@ -143,17 +145,19 @@ class FailureCallback(Callback):
     An exception in `on_trial_error` would end the whole sweep, so this method must not pass on errors of the storage.
     """
 
-    def __init__(self, attempts: RetryCounter, started: Callable[[str], None], refuse: Callable[[str], None]) -> None:
-        self._attempts, self._started, self._refuse = attempts, started, refuse
+    def __init__(
+        self, retries: RetryCounter, on_start: Callable[[str], None], exclude_node: Callable[[str], None]
+    ) -> None:
+        self._retries, self._on_start, self._exclude_node = retries, on_start, exclude_node
 
     def on_trial_start(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
-        self._started(trial.trial_id)
+        self._on_start(trial.trial_id)
 
     def on_trial_error(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
         error = _read_trial_error(trial)
         if isinstance(cause := _unwrap_cause(error), UnsuitableNodeError):
-            self._refuse(cause.node)
-        self._attempts.note(trial.config["key"], error)
+            self._exclude_node(cause.node)
+        self._retries.record_failure(trial.config["key"], error)
 
 
 def _unwrap_cause(error: BaseException) -> BaseException:

@@ -53,43 +53,43 @@ class Scheduler(Searcher):
         self,
         missing: tuple[PlannedRun, ...],
         finished: set[str],
-        look: Callable[[PlannedRun], RunStatus],
+        read_status: Callable[[PlannedRun], RunStatus],
         demands: Mapping[str, ResourceDemand],
-        living: Callable[[], Mapping[str, NodeResources]],
-        attempts: RetryCounter,
+        usable_nodes: Callable[[], Mapping[str, NodeResources]],
+        retries: RetryCounter,
         say: Callable[[str], None],
-        unneeded: Callable[[str], None] = lambda _: None,
+        on_unneeded: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """Prepare to start the runs in `missing`; `look` reads the state of a run from disk.
+        """Prepare to start the runs in `missing`; `read_status` reads the state of a run from disk.
 
         The attribute `begun` contains the keys of all runs that were passed to Tune so far.
 
-        `demands` maps the key of each run to the resources that the run needs. `living` returns the nodes that are
-        alive. When the sweep starts, the nodes that are alive must be large enough for every run. `unneeded` is called
+        `demands` maps the key of each run to the resources that the run needs. `usable_nodes` returns the nodes that are
+        alive. When the sweep starts, the nodes that are alive must be large enough for every run. `on_unneeded` is called
         with the key of a run or encoder as soon as all runs in `missing` that depend on it have finished.
 
         The searches in the attribute `searches` pause and stop their trainings. The attribute `dropped` contains the
         keys of the trainings that they have stopped, and of their evaluations.
         """
         super().__init__(metric=None, mode=None)
-        self._look, self._living, self._attempts, self._say = look, living, attempts, say
-        self._demands, self._capacity = demands, ClusterCapacity(living())
+        self._read_status, self._usable_nodes, self._retries, self._say = read_status, usable_nodes, retries, say
+        self._demands, self._capacity = demands, ClusterCapacity(usable_nodes())
         self._unplaceable: set[ResourceDemand] = set()
-        self._followed = time.monotonic()
-        self._unneeded, self._dependents = unneeded, Counter(key for run in missing for key in run.spec.needs)
+        self._nodes_polled_at = time.monotonic()
+        self._on_unneeded, self._dependents = on_unneeded, Counter(key for run in missing for key in run.spec.needs)
         self._features = {run.key: run.spec.features for run in missing}
-        self._along: dict[str, list[PlannedRun]] = {}
+        self._companions: dict[str, list[PlannedRun]] = {}
         self._slots: dict[str, tuple[WorkerSlot, ...]] = {}
-        self._unbegun: dict[str, PlannedRun] = {}
-        self._watched = 0.0
-        self._elsewhere: list[tuple[PlannedRun, tuple[RunStatus, ...]]] = []
-        self._looked = 0.0
+        self._pending: dict[str, PlannedRun] = {}
+        self._pending_polled_at = 0.0
+        self._watched_runs: list[tuple[PlannedRun, tuple[RunStatus, ...]]] = []
+        self._watched_polled_at = 0.0
         self._waiting = list(missing)
         self._finished = set(finished)
         self._running: dict[str, PlannedRun] = {}
         self._closed = False
         self.begun: set[str] = set()
-        self.searches: Sequence[EarlyStopper] = ()
+        self.early_stoppers: Sequence[EarlyStopper] = ()
         self.dropped: set[str] = set()
         self.failed: list[PlannedRun] = []
         self.skipped: list[PlannedRun] = []
@@ -99,9 +99,9 @@ class Scheduler(Searcher):
         self._closed = True
 
     @property
-    def complete(self) -> bool:
+    def is_complete(self) -> bool:
         """Return whether no run is waiting, running, or being executed by another sweep."""
-        return not (self._waiting or self._running or self._elsewhere)
+        return not (self._waiting or self._running or self._watched_runs)
 
     def suggest(self, trial_id: str) -> dict[str, Any] | str | None:
         """Return the next run; None if no run can start yet.
@@ -110,81 +110,85 @@ class Scheduler(Searcher):
         """
         if self._closed:
             return None if self._running else Searcher.FINISHED
-        self._follow_nodes()
-        self._look_elsewhere()
-        self._drop_stopped()
-        ready = False
-        for run in (one for one in self._waiting if self._finished.issuperset(one.spec.needs)):
-            ready = True
-            held = any(search.holds(run.key) for search in self.searches)
-            if not held and self._demands[run.key] not in self._unplaceable:
-                return self._begin(trial_id, run)
-        if self._running or self._elsewhere or ready:
+        self._poll_nodes()
+        self._poll_watched_runs()
+        self._drop_stopped_trainings()
+        any_ready = False
+        for run in (waiting for waiting in self._waiting if self._finished.issuperset(waiting.spec.needs)):
+            any_ready = True
+            paused = any(stopper.is_paused(run.key) for stopper in self.early_stoppers)
+            if not paused and self._demands[run.key] not in self._unplaceable:
+                return self._submit(trial_id, run)
+        if self._running or self._watched_runs or any_ready:
             return None
         self.skipped += self._waiting  # these runs cannot start, because a run on which they depend has failed
         self._waiting = []
         return Searcher.FINISHED
 
-    def _drop_stopped(self) -> None:
+    def _drop_stopped_trainings(self) -> None:
         """Do not continue the trainings that searches have stopped, and do not evaluate them."""
-        for search in self.searches:
-            search.count_time(time.monotonic())
-            for run in [one for one in self._waiting if search.has_stopped(one.key)]:
+        for stopper in self.early_stoppers:
+            stopper.check_time_budget(time.monotonic())
+            for run in [waiting for waiting in self._waiting if stopper.has_stopped(waiting.key)]:
                 self._waiting.remove(run)
                 self.dropped |= {run.key, *self._drop_evaluations(run.key)}
 
-    def _begin(self, trial_id: str, run: PlannedRun) -> dict[str, Any] | None:
+    def _submit(self, trial_id: str, run: PlannedRun) -> dict[str, Any] | None:
         demand = self._demands[run.key]
-        slots = self._capacity.take(demand) if self._all_else_begun(demand) else None
+        slots = self._capacity.reserve(demand) if self._other_demands_have_started(demand) else None
         if slots is None:
             return None
         self._waiting.remove(run)
         self._slots[trial_id] = slots
-        self._running[trial_id] = self._unbegun[trial_id] = run
-        seen = self._features[run.key]
-        along = [other for other in self._waiting if seen is not None and self._features[other.key] == seen]
-        self._along[trial_id] = along
-        self._waiting = [other for other in self._waiting if other not in along]
-        self.begun |= {one.key for one in (run, *along)}
-        rungs = [search.begin(run.key) for search in self.searches]
+        self._running[trial_id] = self._pending[trial_id] = run
+        features = self._features[run.key]
+        companions = [
+            other for other in self._waiting if features is not None and self._features[other.key] == features
+        ]
+        self._companions[trial_id] = companions
+        self._waiting = [other for other in self._waiting if other not in companions]
+        self.begun |= {member.key for member in (run, *companions)}
+        rung_updates = [stopper.on_run_start(run.key) for stopper in self.early_stoppers]
         return {
             "key": run.key,
             "demand": asdict(demand),
             "one_node": len({slot.node for slot in slots}) == 1,
-            "companions": [other.key for other in along],
-            "rung_update": next((update for update in rungs if update is not None), None),
+            "companions": [other.key for other in companions],
+            "rung_update": next((update for update in rung_updates if update is not None), None),
         }
 
-    def trial_started(self, trial_id: str) -> None:
+    def on_trial_start(self, trial_id: str) -> None:
         """Count a run with one worker as started, because the process of its trial now holds all its resources."""
-        run = self._unbegun.get(trial_id)
+        run = self._pending.get(trial_id)
         if run is not None and self._demands[run.key].workers == 1:
-            del self._unbegun[trial_id]
+            del self._pending[trial_id]
 
-    def _all_else_begun(self, demand: ResourceDemand) -> bool:
+    def _other_demands_have_started(self, demand: ResourceDemand) -> bool:
         """Return whether all suggested runs that need other resources than this run have started."""
-        if all(self._demands[run.key] == demand for run in self._unbegun.values()):
+        if all(self._demands[run.key] == demand for run in self._pending.values()):
             return True
-        if time.monotonic() - self._watched >= STATUS_POLL_INTERVAL_S:
-            self._watched = time.monotonic()
-            begun = ("running", *FINISHED_STATES)
-            self._unbegun = {trial: run for trial, run in self._unbegun.items() if self._look(run) not in begun}
-        return all(self._demands[run.key] == demand for run in self._unbegun.values())
+        if time.monotonic() - self._pending_polled_at >= STATUS_POLL_INTERVAL_S:
+            self._pending_polled_at = time.monotonic()
+            started = ("running", *FINISHED_STATES)
+            self._pending = {
+                trial: run for trial, run in self._pending.items() if self._read_status(run) not in started
+            }
+        return all(self._demands[run.key] == demand for run in self._pending.values())
 
-    def _follow_nodes(self) -> None:
+    def _poll_nodes(self) -> None:
         """Find out which nodes are alive; runs for which no node is large enough wait for a new node."""
-        if time.monotonic() - self._followed < NODE_POLL_INTERVAL_S:
+        if time.monotonic() - self._nodes_polled_at < NODE_POLL_INTERVAL_S:
             return
-        self._followed = time.monotonic()
-        living = self._living()
-        gone, new = self._capacity.follow(living)
+        self._nodes_polled_at = time.monotonic()
+        nodes = self._usable_nodes()
+        gone, new = self._capacity.update_nodes(nodes)
         if not gone and not new:
             return
-        self._say(f"Ray's nodes: {gone} gone, {new} new, {len(living)} living")
-        elsewhere = (run for run, _ in self._elsewhere)
-        wanting = {self._demands[run.key] for run in (*self._waiting, *self._running.values(), *elsewhere)}
+        self._say(f"Ray's nodes: {gone} gone, {new} new, {len(nodes)} living")
+        watched = (run for run, _ in self._watched_runs)
+        outstanding = {self._demands[run.key] for run in (*self._waiting, *self._running.values(), *watched)}
         unplaceable = {demand for demand in set(self._demands.values()) if not self._capacity.fits(demand)}
-        for demand in (unplaceable - self._unplaceable) & wanting:
+        for demand in (unplaceable - self._unplaceable) & outstanding:
             self._say(
                 f"no living node has room for a run with {describe_demand(demand)}; such runs wait for a new node"
             )
@@ -192,25 +196,25 @@ class Scheduler(Searcher):
 
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
         run = self._running.pop(trial_id)
-        self._unbegun.pop(trial_id, None)
-        self._capacity.give(self._slots.pop(trial_id))
+        self._pending.pop(trial_id, None)
+        self._capacity.release(self._slots.pop(trial_id))
         state = None if error or result is None else result.get("state")
         if state is None:  # the attempt failed; the run can be tried again once the lease of the attempt has expired
-            self._elsewhere.append((run, (*IDLE_STATUSES, "failed")))
-            self._looked = 0.0
-        elif state == STOPPED and self.searches:  # a training that has passed its rung continues at once
-            self._look_at(run, IDLE_STATUSES)
+            self._watched_runs.append((run, (*IDLE_STATUSES, "failed")))
+            self._watched_polled_at = 0.0
+        elif state == STOPPED and self.early_stoppers:  # a training that has passed its rung continues at once
+            self._poll_run(run, IDLE_STATUSES)
         elif state in (RUNNING_ELSEWHERE, STOPPED):
-            self._elsewhere.append((run, IDLE_STATUSES))
+            self._watched_runs.append((run, IDLE_STATUSES))
         else:
-            self._ended(run, str(state))
-        for other in self._along.pop(trial_id):
+            self._finish(run, str(state))
+        for companion in self._companions.pop(trial_id):
             # a run that failed in an earlier sweep is tried again
-            self._look_at(other, again=(*IDLE_STATUSES, "failed"))
+            self._poll_run(companion, retry_on=(*IDLE_STATUSES, "failed"))
 
-    def _ended(self, run: PlannedRun, state: str) -> None:
-        for search in self.searches:
-            search.returned(run.key, ended=True)
+    def _finish(self, run: PlannedRun, state: str) -> None:
+        for stopper in self.early_stoppers:
+            stopper.on_run_return(run.key, ended=True)
         if state not in FINISHED_STATES:
             self.failed.append(run)
             return
@@ -219,7 +223,7 @@ class Scheduler(Searcher):
         for key in run.spec.needs:
             self._dependents[key] -= 1
             if not self._dependents[key]:
-                self._unneeded(key)
+                self._on_unneeded(key)
         if state == "diverged":  # after a diverged pretraining, there is no encoder to evaluate
             self._drop_evaluations(run.key)
 
@@ -229,28 +233,28 @@ class Scheduler(Searcher):
         self._waiting = [other for other in self._waiting if other.key not in dropped]
         return dropped
 
-    def _look_elsewhere(self) -> None:
+    def _poll_watched_runs(self) -> None:
         """Check the runs on which other sweeps work: record those that have ended, and continue abandoned ones."""
-        if not self._elsewhere or time.monotonic() - self._looked < STATUS_POLL_INTERVAL_S:
+        if not self._watched_runs or time.monotonic() - self._watched_polled_at < STATUS_POLL_INTERVAL_S:
             return
-        self._looked = time.monotonic()
-        elsewhere, self._elsewhere = self._elsewhere[:RUNS_PER_POLL], self._elsewhere[RUNS_PER_POLL:]
-        for run, again in elsewhere:
-            self._look_at(run, again)
+        self._watched_polled_at = time.monotonic()
+        due, self._watched_runs = self._watched_runs[:RUNS_PER_POLL], self._watched_runs[RUNS_PER_POLL:]
+        for run, retry_on in due:
+            self._poll_run(run, retry_on)
 
-    def _look_at(self, run: PlannedRun, again: tuple[RunStatus, ...]) -> None:
-        """Check a run that another sweep may execute; queue it if its state is in `again` and retries are left."""
-        state = self._look(run)
+    def _poll_run(self, run: PlannedRun, retry_on: tuple[RunStatus, ...]) -> None:
+        """Check a run that another sweep may execute; queue it if its state is in `retry_on` and retries are left."""
+        state = self._read_status(run)
         if state == "running":
-            self._elsewhere.append((run, again))
-        elif state not in again:
-            self._ended(run, state)
-        elif self._attempts.spent(run.key):
-            self._attempts.give_up(run.key)
-            self._ended(run, "failed")
+            self._watched_runs.append((run, retry_on))
+        elif state not in retry_on:
+            self._finish(run, state)
+        elif self._retries.is_exhausted(run.key):
+            self._retries.give_up(run.key)
+            self._finish(run, "failed")
         else:
-            for search in self.searches:
-                search.returned(run.key, ended=False)
+            for stopper in self.early_stoppers:
+                stopper.on_run_return(run.key, ended=False)
             self._waiting.insert(0, run)
 
     def save(self, checkpoint_path: str) -> None:
@@ -272,9 +276,9 @@ class InOrderTrialScheduler(FIFOScheduler):
         """Return None, so that Tune starts the new trials itself, in the processes of finished trials if possible."""
 
 
-def trial_resources(config: dict[str, Any], stop: str = "") -> PlacementGroupFactory:
-    """Return the resources that Tune reserves for a trial of the sweep with the stop file `stop`."""
+def trial_resources(config: dict[str, Any], stop_file: str = "") -> PlacementGroupFactory:
+    """Return the resources that Tune reserves for a trial of the sweep with the stop file `stop_file`."""
     demand = ResourceDemand(**config["demand"])
     bundle = COORDINATOR_BUNDLE if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
-    selector = node_label_selector(stop)
+    selector = node_label_selector(stop_file)
     return PlacementGroupFactory([bundle], bundle_label_selector=[selector] if selector else None)

@@ -35,15 +35,15 @@ def next_combinations(search: SearchConfig, tried: Sequence[ScoredCombination], 
     """
     if search.algorithm == "optuna":
         count = min(count, OPTUNA_PROPOSALS_PER_ROUND)
-    known, found = [dict(values) for values, _ in tried], list[dict[str, Any]]()
+    known, combinations = [dict(values) for values, _ in tried], list[dict[str, Any]]()
     draws = _draw_combinations(search, tried) if count > 0 else iter(())
-    while len(found) < count:
-        new = next((one for one in itertools.islice(draws, MAX_DRAWS) if one not in known), None)
+    while len(combinations) < count:
+        new = next((drawn for drawn in itertools.islice(draws, MAX_DRAWS) if drawn not in known), None)
         if new is None:
             break
         known.append(new)
-        found.append(new)
-    return found
+        combinations.append(new)
+    return combinations
 
 
 def _draw_combinations(search: SearchConfig, tried: Sequence[ScoredCombination]) -> Iterator[dict[str, Any]]:
@@ -51,7 +51,7 @@ def _draw_combinations(search: SearchConfig, tried: Sequence[ScoredCombination])
     from ray import tune  # noqa: PLC0415  # takes seconds
 
     ranges = parse_search_space(search.over)
-    domains = {setting: _tune_domain(tune, one) for setting, one in ranges.items()}
+    domains = {setting: _tune_domain(tune, options) for setting, options in ranges.items()}
     if search.algorithm == "random":
         state = np.random.RandomState(len(tried))
         while True:
@@ -67,19 +67,19 @@ def _draw_combinations(search: SearchConfig, tried: Sequence[ScoredCombination])
         number += 1
 
 
-def _tune_domain(tune: Any, one: SearchRange | list[Any]) -> Any:
+def _tune_domain(tune: Any, options: SearchRange | list[Any]) -> Any:
     """Return a range as Ray Tune describes it."""
-    if isinstance(one, list):
-        return tune.choice(one)
-    if one.form == "int":
-        return tune.randint(math.ceil(one.low), math.floor(one.high) + 1)  # without the upper end
-    return (tune.loguniform if one.form == "log" else tune.uniform)(one.low, one.high)
+    if isinstance(options, list):
+        return tune.choice(options)
+    if options.form == "int":
+        return tune.randint(math.ceil(options.low), math.floor(options.high) + 1)  # without the upper end
+    return (tune.loguniform if options.form == "log" else tune.uniform)(options.low, options.high)
 
 
 def _to_setting_values(ranges: Mapping[str, SearchRange | list[Any]], drawn: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        setting: one.value(float(drawn[setting])) if isinstance(one, SearchRange) else drawn[setting]
-        for setting, one in ranges.items()
+        setting: options.value(float(drawn[setting])) if isinstance(options, SearchRange) else drawn[setting]
+        for setting, options in ranges.items()
     }
 
 
@@ -101,8 +101,8 @@ def _make_optuna_search(
     optuna.logging.set_verbosity(optuna.logging.WARNING)
     points = [
         {
-            setting: one.drawn(values[setting]) if isinstance(one, SearchRange) else values[setting]
-            for setting, one in ranges.items()
+            setting: options.drawn(values[setting]) if isinstance(options, SearchRange) else values[setting]
+            for setting, options in ranges.items()
         }
         for values, _ in scored
     ]

@@ -58,8 +58,8 @@ def _bind_to_node(context: RunContext) -> RunContext:
     node = current_node_id()
     if context.stop and os.path.exists(f"{context.stop}-{node}"):
         raise PlacementError("its node will soon be shut down")
-    if differing := describe_version_mismatch(package_versions(), context.versions):
-        raise UnsuitableNodeError(f"node {socket.gethostname()} has {differing}; {VERSIONS_REMEDY}", node)
+    if mismatch := describe_version_mismatch(package_versions(), context.versions):
+        raise UnsuitableNodeError(f"node {socket.gethostname()} has {mismatch}; {VERSIONS_REMEDY}", node)
     # the folder of the stop file is in HARNESS_HOME, and only this sweep has made it
     for folder in (Path(context.stop).parent, Path(context.data)) if context.stop else ():
         try:
@@ -138,9 +138,11 @@ def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunC
     lost = describe_lost_rank(failures)
     if lost is not None:
         raise WorkerLostError(lost) from None
-    own = next(failure for failure in failures.values() if not is_worker_lost(failure))
+    run_error = next(failure for failure in failures.values() if not is_worker_lost(failure))
     # If the first process did not raise an error itself, no error has been recorded yet.
-    record_failure(RunsFolder(Path(context.runs)), key, f"{type(own).__name__}: {own}".strip().splitlines()[-1])
+    record_failure(
+        RunsFolder(Path(context.runs)), key, f"{type(run_error).__name__}: {run_error}".strip().splitlines()[-1]
+    )
     raise error
 
 

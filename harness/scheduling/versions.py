@@ -24,22 +24,24 @@ def package_versions() -> dict[str, str]:
     return {"Python": platform.python_version()} | {name: _installed_version(name) for name in CHECKED_PACKAGES}
 
 
-def describe_version_mismatch(found: dict[str, str], expected: dict[str, str]) -> str:
+def describe_version_mismatch(installed: dict[str, str], expected: dict[str, str]) -> str:
     """Describe how the versions on a node differ from the expected versions; return an empty text if they are equal."""
     return " and ".join(
-        f"{name} {found[name]} instead of {one}" for name, one in expected.items() if found[name] != one
+        f"{name} {installed[name]} instead of {wanted}"
+        for name, wanted in expected.items()
+        if installed[name] != wanted
     )
 
 
 def check_node_versions() -> None:
     """Raise ConfigError if a node has other package versions than this process, or if it cannot import the code."""
-    ask = ray.remote(num_cpus=0)(package_versions)
+    read_versions = ray.remote(num_cpus=0)(package_versions)
     nodes = [node for node in ray.nodes() if node["Alive"]]
-    answers = [ask.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote() for node in nodes]
+    answers = [read_versions.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote() for node in nodes]
     for node, answer in zip(nodes, answers, strict=True):
         name = node["NodeManagerHostname"]
         try:
-            differing = describe_version_mismatch(ray.get(answer, timeout=NODE_TIMEOUT_S), package_versions())
+            mismatch = describe_version_mismatch(ray.get(answer, timeout=NODE_TIMEOUT_S), package_versions())
         except GetTimeoutError:
             remedy = "remove this node from the cluster, or restart it"
             raise ConfigError(f"node {name} did not answer within {NODE_TIMEOUT_S:g} s", remedy) from None
@@ -48,8 +50,8 @@ def check_node_versions() -> None:
                 continue
             reason = str(error).strip().splitlines()[-1]
             raise ConfigError(f"node {name} cannot run the harness ({reason})", "set it up like this machine") from None
-        if differing:
-            raise ConfigError(f"node {name} has {differing}", VERSIONS_REMEDY)
+        if mismatch:
+            raise ConfigError(f"node {name} has {mismatch}", VERSIONS_REMEDY)
 
 
 def _wait_for_node_death(node: str) -> bool:
@@ -57,9 +59,9 @@ def _wait_for_node_death(node: str) -> bool:
 
     Wait up to DEATH_SECONDS, because Ray lists killed nodes as alive for a while.
     """
-    ends = time.monotonic() + DEATH_DETECTION_S
+    deadline = time.monotonic() + DEATH_DETECTION_S
     while node in alive_nodes():
-        if time.monotonic() > ends:
+        if time.monotonic() > deadline:
             return False
         time.sleep(1)
     return True

@@ -53,47 +53,49 @@ class Watchdog(Callback):
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
-        self._looked, self._every_s = -math.inf, POLL_INTERVAL_S
+        self._polled_at, self._interval_s = -math.inf, POLL_INTERVAL_S
         # for each attempt: its number of updates, and for how many seconds this number has not changed
-        self._seen: dict[Path, tuple[int, float]] = {}
+        self._updates: dict[Path, tuple[int, float]] = {}
         # for each attempt: the last renewal of its lease, and for how many seconds there was no other
-        self._beats: dict[Path, tuple[int | None, float]] = {}
+        self._heartbeats: dict[Path, tuple[int | None, float]] = {}
 
     def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
         """Look at all runs that Ray Tune is executing, unless the last look was too recent."""
-        if self._clock() - self._looked < self._every_s:
+        if self._clock() - self._polled_at < self._interval_s:
             return
-        self._looked = self._clock()
-        before, self._seen = self._seen, {}
-        beats, self._beats = self._beats, {}
+        self._polled_at = self._clock()
+        updates, self._updates = self._updates, {}
+        heartbeats, self._heartbeats = self._heartbeats, {}
         running = [trial.config["key"] for trial in trials if trial.status == "RUNNING"]
         for key in running:
             with suppress(OSError):  # shared storage fails now and then
                 folder = self._runs.attempt_folder(key)
                 owner = read_lease(folder)
-                if owner and (problem := self._frozen(folder, beats) or self._stuck(folder, before)):
+                if owner and (
+                    problem := self._check_heartbeat(folder, heartbeats) or self._check_updates(folder, updates)
+                ):
                     self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
                     self._kill(owner)
-        self._every_s = POLL_INTERVAL_S * max(1.0, len(running) / RUNS_PER_POLL)
+        self._interval_s = POLL_INTERVAL_S * max(1.0, len(running) / RUNS_PER_POLL)
 
-    def _frozen(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
+    def _check_heartbeat(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
         """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
         beat = last_heartbeat_ns(folder)
         last, silent_s = before.get(folder, (None, 0.0))
-        silent_s = silent_s + self._every_s if beat == last else 0.0
+        silent_s = silent_s + self._interval_s if beat == last else 0.0
         if silent_s >= HEARTBEAT_TIMEOUT_S:
             return f"no sign of life for {format_duration(silent_s)}"
-        self._beats[folder] = beat, silent_s
+        self._heartbeats[folder] = beat, silent_s
         return None
 
-    def _stuck(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
+    def _check_updates(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
         """Describe the problem if the process has made updates, but none for a long time."""
-        seen = read_progress(folder)
-        if seen is None or seen.done == seen.total or seen.updates_per_s <= 0:
+        progress = read_progress(folder)
+        if progress is None or progress.done == progress.total or progress.updates_per_s <= 0:
             return None
-        done, still_s = before.get(folder, (seen.done, -math.inf))
-        still_s = still_s + self._every_s if done == seen.done else 0.0
-        if still_s > STALL_TIMEOUT_FACTOR * stall_timeout_s(seen):
-            return f"no update for {format_duration(still_s)}"
-        self._seen[folder] = seen.done, still_s
+        done, stalled_s = before.get(folder, (progress.done, -math.inf))
+        stalled_s = stalled_s + self._interval_s if done == progress.done else 0.0
+        if stalled_s > STALL_TIMEOUT_FACTOR * stall_timeout_s(progress):
+            return f"no update for {format_duration(stalled_s)}"
+        self._updates[folder] = progress.done, stalled_s
         return None

@@ -49,8 +49,8 @@ def test_the_eta_depends_on_the_costs_of_the_runs(
         *(RunSnapshot(run, "missing", None) for run in plan.runs[1:]),
     ]
     expected = (sum(hours) - hours[0] / 2) / (hours[0] / 2) * 60
-    assert watching._left_s(shown, 60.0) == pytest.approx(expected)
-    assert watching._left_s([RunSnapshot(run, "missing", None) for run in plan.runs], 60.0) is None
+    assert watching._remaining_s(shown, 60.0) == pytest.approx(expected)
+    assert watching._remaining_s([RunSnapshot(run, "missing", None) for run in plan.runs], 60.0) is None
 
 
 def test_without_a_terminal_each_end_is_printed_once(

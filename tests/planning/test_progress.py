@@ -88,16 +88,16 @@ def test_each_look_reads_few_runs(planned: Planning, runs: RunsFolder, monkeypat
 
     monkeypatch.setattr(progress_module, "read_status", read_status)
     for look in (1, 2):
-        board.look()
+        board.poll()
         assert len(read) == look * progress_module.RUNS_PER_POLL
     assert set(read) == begun
     while len(set(read)) < len(plan.runs):
-        board.look()
+        board.poll()
     assert len(read) < 100 * len(plan.runs)
     monkeypatch.setattr(progress_module, "read_status", lambda _, __, ___: "done")
-    assert {line.status for line in board.look(everything=True)} == {"done"}
+    assert {line.status for line in board.poll(everything=True)} == {"done"}
     monkeypatch.setattr(progress_module, "read_status", pytest.fail)
-    board.look(everything=True)
+    board.poll(everything=True)
 
 
 def test_the_board_keeps_up_with_short_runs(
@@ -113,8 +113,8 @@ def test_the_board_keeps_up_with_short_runs(
     monkeypatch.setattr(progress_module, "read_status", read_status)
     for now in range(50):
         begun |= {run.key: now for run in plan.runs[6 * now : 6 * now + 6]}
-        board.look()
-    assert sum(line.status == "done" for line in board.lines()) >= 6 * 40
+        board.poll()
+    assert sum(line.status == "done" for line in board.snapshots()) >= 6 * 40
 
 
 def test_a_run_that_makes_no_more_updates_is_named(
@@ -128,8 +128,11 @@ def test_a_run_that_makes_no_more_updates_is_named(
     monkeypatch.setattr(progress_module.time, "monotonic", lambda: clock[0])
     board = ProgressPoller(planned(two_cells), runs, {run.key})
     for silent_s, named in ((3600, False), (1900, False), (2100, True), (36000, False)):
-        board.look(everything=True)
+        board.poll(everything=True)
         clock[0] += silent_s
-        board.look(everything=True)
-        assert any(line.startswith(f"{run_title(run)}: no update for 35:00") for line in board.stuck()) == named
+        board.poll(everything=True)
+        assert (
+            any(line.startswith(f"{run_title(run)}: no update for 35:00") for line in board.describe_stalled_runs())
+            == named
+        )
         made.pop(0)

@@ -37,10 +37,10 @@ def test_table_5b_gets_eight_gpus(planned: Planner) -> None:
 def test_requested_workers_are_checked_against_the_memory(planned: Planner) -> None:
     """Check that HARNESS_WORKERS sets the GPUs per run, and is refused if a run would not fit into their memory."""
     plan = planned(expand_table("5b", "imagenet", seeds=1))
-    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), asked=16).values()) == {16}
+    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), requested=16).values()) == {16}
     with pytest.raises(ConfigError, match="needs 181 GB on one GPU, but each has 80 GB"):
-        choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), asked=1)
-    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, None), asked=1).values()) == {1}, (
+        choose_worker_counts(plan, plan.missing, ClusterGpus(64, 80), requested=1)
+    assert set(choose_worker_counts(plan, plan.missing, ClusterGpus(64, None), requested=1).values()) == {1}, (
         "nobody knows their memory"
     )
 

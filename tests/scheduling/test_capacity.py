@@ -28,7 +28,7 @@ def room_of(nodes: Nodes) -> ClusterCapacity:
 def places(nodes: Nodes, one: ResourceDemand) -> int:
     """Return how many runs that request the same resources fit at the same time."""
     room, found = room_of(nodes), 0
-    while room.take(one) is not None:
+    while room.reserve(one) is not None:
         found += 1
     return found
 
@@ -52,32 +52,32 @@ def test_how_many_runs_share_a_gpu() -> None:
 def test_small_runs_leave_whole_gpus_free() -> None:
     """Check that small runs fill one GPU before the next, and that released slots are reused."""
     room = room_of([{"CPU": 16.0, "GPU": 2.0}])
-    quarters = [room.take(demand(1, 1, 0.25)) for _ in range(4)]
-    whole = room.take(demand(1, 4, 1.0))
+    quarters = [room.reserve(demand(1, 1, 0.25)) for _ in range(4)]
+    whole = room.reserve(demand(1, 4, 1.0))
     assert whole is not None
-    assert room.take(demand(1, 1, 0.25)) is None
+    assert room.reserve(demand(1, 1, 0.25)) is None
     assert quarters[0] is not None
-    room.give(quarters[0])
-    assert room.take(demand(1, 1, 1.0)) is None
-    assert room.take(demand(1, 1, 0.25)) is not None
+    room.release(quarters[0])
+    assert room.reserve(demand(1, 1, 1.0)) is None
+    assert room.reserve(demand(1, 1, 0.25)) is not None
 
 
 def test_a_run_gets_slots_for_all_its_workers_or_none() -> None:
     """Check that a run takes no slots if only some of its workers fit."""
     room = room_of([{"CPU": 8.0, "GPU": 2.0}, {"CPU": 8.0, "GPU": 1.0}])
-    assert room.take(demand(4, 1, 1.0)) is None
-    assert room.take(demand(3, 1, 1.0)) is not None
+    assert room.reserve(demand(4, 1, 1.0)) is None
+    assert room.reserve(demand(3, 1, 1.0)) is not None
 
 
 def test_workers_are_placed_on_one_node_if_possible() -> None:
     """Check that workers go to the fullest node with space for all of them, or to several nodes if there is none."""
     room = room_of([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 16.0, "GPU": 2.0}, {"CPU": 16.0, "GPU": 2.0}])
     pair, three = demand(2, 1, 1.0), demand(3, 1, 1.0)
-    assert nodes_of(room.take(pair)) == {"1"}
-    assert nodes_of(room.take(three)) == {"0"}
-    assert nodes_of(room.take(demand(1, 1, 1.0))) == {"0"}
-    assert nodes_of(room.take(three)) == {"0"}
-    assert nodes_of(room.take(three)) == {"0", "2"}, "the nodes with one and two free slots must be used"
+    assert nodes_of(room.reserve(pair)) == {"1"}
+    assert nodes_of(room.reserve(three)) == {"0"}
+    assert nodes_of(room.reserve(demand(1, 1, 1.0))) == {"0"}
+    assert nodes_of(room.reserve(three)) == {"0"}
+    assert nodes_of(room.reserve(three)) == {"0", "2"}, "the nodes with one and two free slots must be used"
 
 
 def nodes_of(slots: Sequence[WorkerSlot] | None) -> set[str]:
@@ -90,18 +90,18 @@ def test_nodes_join_and_leave() -> None:
     """Check that slots of a dead node disappear, while slots taken on the other nodes stay taken."""
     pair, one = demand(2, 1, 0.0), demand(1, 1, 0.0)
     room = ClusterCapacity({"a": {"CPU": 1.0}, "b": {"CPU": 1.0}})
-    slots = room.take(pair)
+    slots = room.reserve(pair)
     assert slots is not None
-    assert room.follow({"b": {"CPU": 1.0}}) == (1, 0)
-    assert room.follow({"b": {"CPU": 1.0}}) == (0, 0)
+    assert room.update_nodes({"b": {"CPU": 1.0}}) == (1, 0)
+    assert room.update_nodes({"b": {"CPU": 1.0}}) == (0, 0)
     assert not room.fits(pair)
     assert room.fits(one)
-    assert room.take(one) is None, "the run that lost a worker still occupies node b"
-    room.give(slots)
-    assert room.take(one) is not None
-    assert room.follow({"b": {"CPU": 1.0}, "c": {"CPU": 1.0}}) == (0, 1)
+    assert room.reserve(one) is None, "the run that lost a worker still occupies node b"
+    room.release(slots)
+    assert room.reserve(one) is not None
+    assert room.update_nodes({"b": {"CPU": 1.0}, "c": {"CPU": 1.0}}) == (0, 1)
     assert room.fits(pair)
-    assert nodes_of(room.take(one)) == {"c"}
+    assert nodes_of(room.reserve(one)) == {"c"}
 
 
 SIZES = st.fixed_dictionaries({"CPU": st.integers(1, 6).map(float), "GPU": st.integers(0, 3).map(float)})
@@ -121,17 +121,17 @@ def test_capacity_always_adds_up(data: st.DataObject) -> None:
         event = data.draw(st.sampled_from(["take", "give", "leave", "join"]))
         if event == "take":
             wanted = data.draw(DEMANDS)
-            slots = room.take(wanted)
+            slots = room.reserve(wanted)
             assert slots is None or (len(slots) == wanted.workers and room.fits(wanted))
             out += [slots] if slots else []
         elif event == "give" and out:
-            room.give(out.pop(data.draw(st.integers(0, len(out) - 1))))
+            room.release(out.pop(data.draw(st.integers(0, len(out) - 1))))
         elif event == "leave" and living:
             del living[data.draw(st.sampled_from(sorted(living)))]
-            assert room.follow(living) == (1, 0)
+            assert room.update_nodes(living) == (1, 0)
         elif event == "join":
             living[f"{step}"] = data.draw(SIZES)
-            assert room.follow(living) == (0, 1)
+            assert room.update_nodes(living) == (0, 1)
         held = [slot for slots in out for slot in slots]
         for name, node in room._nodes.items():
             here = [slot for slot in held if slot.node == name]
@@ -139,9 +139,9 @@ def test_capacity_always_adds_up(data: st.DataObject) -> None:
             for device, free in enumerate(node.devices):
                 assert free == UNITS_PER_CPU_OR_GPU - sum(slot.gpu for slot in here if slot.device == device) >= 0
     for slots in out:
-        room.give(slots)
+        room.release(slots)
     wanted = data.draw(DEMANDS)
-    assert room.fits(wanted) == (room.take(wanted) is not None)
+    assert room.fits(wanted) == (room.reserve(wanted) is not None)
 
 
 @pytest.mark.parametrize(

@@ -61,7 +61,7 @@ class Driver:
             RetryCounter(self.runs),
             pytest.fail,
         )
-        self.scheduler.searches = [self.search]
+        self.scheduler.early_stoppers = [self.search]
 
     def work(self, seed: int = 0, attempts: int = 1000) -> None:
         """Let attempts end in a random order, until the sweep is complete."""
@@ -70,7 +70,7 @@ class Driver:
             while isinstance(config := self.scheduler.suggest(trial := uuid.uuid4().hex), dict):
                 self.running[trial] = config
             if not self.running:
-                assert self.scheduler.complete
+                assert self.scheduler.is_complete
                 return
             trial = order.choice(list(self.running))
             self.scheduler.on_trial_complete(trial, {"state": self._attempt(self.running.pop(trial))})
@@ -136,7 +136,7 @@ def test_only_the_best_quarter_continues(driver: Driver, places: int, crashes: i
     expected = asha(SCORES)
     assert set(expected) == {2, 6, 10}
     assert driver.tenths() == expected
-    assert driver.search.lines() == [
+    assert driver.search.describe_rungs() == [
         f"mine, rung at 20%: {TRIALS} compared, {TRIALS - expected.count(2)} continued",
         f"mine, rung at 60%: {TRIALS - expected.count(2)} compared, {expected.count(10)} continued",
     ]
@@ -193,7 +193,7 @@ def test_a_budget_of_wall_time(driver: Driver) -> None:
         driver.start()
         driver.work(attempts=2)
         assert 0 not in expand_table("mine", "laptop").stopped.values()
-        driver.search.count_time(time.monotonic() + 2 * 3600)
+        driver.search.check_time_budget(time.monotonic() + 2 * 3600)
     driver.work()
     assert driver.tenths() == [*asha(SCORES[:2]), *[0] * (TRIALS - 2)]
     assert main(["search", "mine", "--budget-hours", "9", "--plan"]) == 0

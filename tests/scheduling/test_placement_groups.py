@@ -26,7 +26,7 @@ def test_the_places_of_a_dead_process_are_released(monkeypatch: pytest.MonkeyPat
         def start(self) -> Any:
             return reserve()
 
-    monkeypatch.setattr(placement_groups.PlacementGroupCleanup, "EVERY_SECONDS", 0.0)
+    monkeypatch.setattr(placement_groups.PlacementGroupCleanup, "INTERVAL_S", 0.0)
     with connect_to_ray(None):
         dead, alive = Controller.remote(), Controller.remote()
         groups = [*ray.get([dead.start.remote(), alive.start.remote()]), reserve()]

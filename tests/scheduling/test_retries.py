@@ -45,12 +45,12 @@ def test_own_errors_and_losses_are_counted_separately(runs: RunsFolder, begun: s
     """Check that after ten lost workers, a run can still fail three times by its own errors."""
     tried = RetryCounter(runs)
     for _ in range(retries.LOST_WORKER_RETRIES):
-        tried.note(begun, ActorDiedError())
+        tried.record_failure(begun, ActorDiedError())
     for _ in range(retries.ERROR_RETRIES):
-        tried.note(begun, raised(OWN))
-    assert not tried.spent(begun)
-    tried.note(begun, raised(OWN))
-    assert tried.spent(begun)
+        tried.record_failure(begun, raised(OWN))
+    assert not tried.is_exhausted(begun)
+    tried.record_failure(begun, raised(OWN))
+    assert tried.is_exhausted(begun)
     assert "ValueError: a batch of 3 (attempt 13;" in tried.failure_reason(begun)
 
 
@@ -58,9 +58,9 @@ def test_a_run_that_always_loses_its_worker_fails(runs: RunsFolder, begun: str) 
     """Check that a run that loses its worker every time is recorded as failed, with the reason."""
     tried = RetryCounter(runs)
     for _ in range(retries.LOST_WORKER_RETRIES + 1):
-        assert not tried.spent(begun)
-        tried.note(begun, ActorDiedError())
-    assert tried.spent(begun)
+        assert not tried.is_exhausted(begun)
+        tried.record_failure(begun, ActorDiedError())
+    assert tried.is_exhausted(begun)
     tried.give_up(begun)
     record = runs.read(begun)
     assert record is not None
@@ -76,11 +76,11 @@ def test_losses_are_counted_anew_after_progress(runs: RunsFolder, begun: str) ->
     folder.mkdir()
     for step in range(3 * retries.LOST_WORKER_RETRIES):
         (folder / f"checkpoint-{step:09d}.pt").touch()
-        tried.note(begun, ActorDiedError())
-        assert not tried.spent(begun)
+        tried.record_failure(begun, ActorDiedError())
+        assert not tried.is_exhausted(begun)
     for _ in range(retries.LOST_WORKER_RETRIES):
-        tried.note(begun, ActorDiedError())
-    assert tried.spent(begun)
+        tried.record_failure(begun, ActorDiedError())
+    assert tried.is_exhausted(begun)
 
 
 def test_an_attempt_without_a_free_slot_does_not_count(runs: RunsFolder, begun: str) -> None:
@@ -89,8 +89,8 @@ def test_an_attempt_without_a_free_slot_does_not_count(runs: RunsFolder, begun: 
     minutes = itertools.count()
     tried = RetryCounter(runs, say=said.append, clock=lambda: 30.0 * next(minutes))
     for _ in range(3 * retries.LOST_WORKER_RETRIES):
-        tried.note(begun, raised(PlacementError("no room")))
-    assert not tried.spent(begun)
+        tried.record_failure(begun, raised(PlacementError("no room")))
+    assert not tried.is_exhausted(begun)
     assert not (runs.run_folder(begun) / "attempts.jsonl").exists()
     assert [begun in line and "no room" in line for line in said] == [True]
 
@@ -100,18 +100,18 @@ def test_a_run_without_a_free_slot_fails_in_the_end(runs: RunsFolder, begun: str
     hours = itertools.count()
     tried = RetryCounter(runs, say=[].append, clock=lambda: retries.PLACEMENT_TIMEOUT_S * next(hours))
     for _ in range(retries.LOST_WORKER_RETRIES + 1):
-        assert not tried.spent(begun)
-        tried.note(begun, raised(PlacementError("no room")))
-    assert tried.spent(begun)
+        assert not tried.is_exhausted(begun)
+        tried.record_failure(begun, raised(PlacementError("no room")))
+    assert tried.is_exhausted(begun)
     assert tried.failure_reason(begun).startswith("no room (attempt 11;")
 
 
 def test_each_attempt_is_recorded(runs: RunsFolder, begun: str, hold: Callable[[str], Attempt]) -> None:
     """Check that time, node, cause and error of each attempt are recorded, and that a later sweep adds to this list."""
     attempt = hold(begun)
-    RetryCounter(runs).note(begun, raised(WorkerLostError("rank 1: its node died")))
+    RetryCounter(runs).record_failure(begun, raised(WorkerLostError("rank 1: its node died")))
     attempt.release()
-    RetryCounter(runs).note(begun, raised(OWN))
+    RetryCounter(runs).record_failure(begun, raised(OWN))
     lines = [json.loads(line) for line in (runs.run_folder(begun) / "attempts.jsonl").read_text().splitlines()]
     assert [(line["fault"], line["what"]) for line in lines] == [
         ("node or worker", "rank 1: its node died"),
@@ -125,7 +125,7 @@ def test_the_record_s_error_takes_precedence_over_ray_s(runs: RunsFolder, tiny: 
     """Check that the reported reason for a failure is the error in the run's record, not the error that Ray reports."""
     key = write(tiny[0], "failed", error="DiskFullError: no space is left").key
     tried = RetryCounter(runs)
-    tried.note(key, raised(OWN))
+    tried.record_failure(key, raised(OWN))
     assert tried.failure_reason(key).startswith("DiskFullError: no space is left (attempt 1;")
 
 
@@ -138,7 +138,7 @@ def test_a_storage_error_does_not_lose_an_attempt(
     with monkeypatch.context() as storage:
         for look in ("read_bytes", "glob"):
             storage.setattr(Path, look, stale)
-        tried.note(begun, raised(OWN))
+        tried.record_failure(begun, raised(OWN))
     assert stale.call_count == 2
     assert tried.failure_reason(begun).startswith("ValueError: a batch of 3 (attempt 1;")
 
@@ -169,5 +169,5 @@ def test_an_unsuitable_node_is_refused(runs: RunsFolder, begun: str, tmp_path: P
     for _ in range(20):
         FailureCallback(tried, pytest.fail, refused.append).on_trial_error(0, [trial], trial)
     assert set(refused) == {"b1"}
-    assert not tried.spent(begun)
+    assert not tried.is_exhausted(begun)
     assert ["node b has no folder /data" in line for line in said] == [True]

@@ -31,7 +31,7 @@ class Tries:
         self.no_more: set[str] = set()
         self.given_up: list[str] = []
 
-    def spent(self, key: str) -> bool:
+    def is_exhausted(self, key: str) -> bool:
         return key in self.no_more
 
     def give_up(self, key: str) -> None:
