@@ -20,9 +20,9 @@ class TableRuns:
 
 @dataclass(frozen=True)
 class BudgetSelection:
-    """The tables that can be completed within a budget (`bought`), and the other tables (`left`), both sorted by cost.
+    """The tables that can be completed within a budget, and the other tables, both sorted by cost.
 
-    The cost of a table in `left` does not include runs that are already paid for, because a table in `bought` needs
+    The cost of an unaffordable table does not include runs that are already paid for, because an affordable table needs
     them too.
     """
 
@@ -32,7 +32,7 @@ class BudgetSelection:
 
     @property
     def runs(self) -> tuple[PlannedRun, ...]:
-        """Return the missing runs of the tables in `bought`, table by table; shared runs appear only once."""
+        """Return the missing runs of the affordable tables, table by table; shared runs appear only once."""
         return tuple(run for table in self.affordable for run in table.additional)
 
     @property

@@ -1,20 +1,16 @@
 """Predict the operations, disk space and device time of a run."""
 
 from __future__ import annotations
+
 from collections.abc import Mapping
-from dataclasses import dataclass
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache
-from harness.config.yaml_document import document_to_dataclass
-from harness.config.yaml_document import read_yaml
+
+from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import project_root
 from harness.planning.machines import Machine
-from harness.specs.base import RunSpec
-from harness.specs.base import Spec
-from harness.specs.costs import CostTable
-from harness.specs.costs import EncoderCost
-from harness.specs.costs import MissingCostError
-from harness.specs.costs import WorkloadShape
+from harness.specs.base import RunSpec, Spec
+from harness.specs.costs import CostTable, EncoderCost, MissingCostError, WorkloadShape
 
 
 @dataclass(frozen=True)
@@ -43,7 +39,7 @@ class MachineSpeeds:
 class RunCost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
-    `Work` explains `temporary_bytes` and `count_activation_bytes`. If the run did not share its GPU, it would cost `saved_hours`
+    `Work` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
     more.
     """
 

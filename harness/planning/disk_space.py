@@ -12,7 +12,7 @@ from harness.specs.base import subject_key
 
 
 def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:
-    """Return the disk space of all files that remain after a sweep, such as encoders."""
+    """Return the disk space of all files that remain after the runs have ended, such as encoders."""
     return sum(run.cost.kept_bytes for run in runs if _deleted_after(run) is None)
 
 

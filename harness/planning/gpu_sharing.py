@@ -34,7 +34,7 @@ def is_small_run(run: PlannedRun, runs_by_key: Mapping[str, PlannedRun]) -> bool
 
 
 def choose_gpu_share(plan: Plan, run: PlannedRun, memory_gb: float | None) -> float:
-    """Return the fraction of a GPU that a small run gets: the smallest in SHARES with enough memory for the run.
+    """Return the fraction of a GPU that a small run gets: the smallest in GPU_SHARES with enough memory for the run.
 
     If the GPU's memory is unknown, return the smallest fraction.
     """

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from harness.planning.machines import read_machines
 
-# GPU_MEMORY and NO_BFLOAT16 are names of two facts that are added to the resources that Ray reports for a node: the
-# memory of the node's smallest GPU, and the number of its GPUs without bfloat16, if not 0.
+# GPU_MEMORY_KEY and NO_BFLOAT16_KEY are names of two facts that are added to the resources that Ray reports for a node:
+# the memory of the node's smallest GPU, and the number of its GPUs without bfloat16, if not 0.
 GPU_MEMORY_KEY = "gpu_memory_gb"
 NO_BFLOAT16_KEY = "gpus_without_bfloat16"
 DEFAULT_GPUS_PER_NODE = 8  # the assumed number of GPUs per node if a plan is made without a cluster
@@ -20,8 +20,8 @@ class ClusterGpus:
     """The GPUs of a cluster.
 
     memory_gb: the memory of the smallest GPU; None if no node reports its GPU memory.
-    cores: the number of CPU cores for each GPU, on the node where this number is smallest.
-    a_node: the number of GPUs in a node; if nodes differ, the smallest number above 0.
+    cores_per_gpu: the number of CPU cores for each GPU, on the node where this number is smallest.
+    per_node: the number of GPUs in a node; if nodes differ, the smallest number above 0.
     """
 
     count: int
@@ -74,8 +74,8 @@ def smallest_memory_gb(gpus: Collection[tuple[str, int]]) -> float | None:
     """Return the memory in GB of the smallest GPU in `gpus`; None if there are no GPUs.
 
     GPUs report slightly more memory than their data sheet states. The returned memory is never above the number on the
-    data sheet, so that a sweep makes the same decisions as its plan. The returned memory can be below the number on the
-    data sheet, because some GPUs have less memory than others of the same name.
+    data sheet, so that the driver makes the same decisions as its plan. The returned memory can be below the number on
+    the data sheet, because some GPUs have less memory than others of the same name.
     """
     data_sheet_gb = {name: machine.memory_gb for machine in read_machines().values() for name in machine.reported}
     return min(

@@ -36,7 +36,10 @@ def render_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s:
 
 
 class LiveView:
-    """Shows the progress of a plan's runs from a background thread; `describe_rungs` return further lines about searches."""
+    """Shows the progress of a plan's runs from a background thread.
+
+    The functions in `describe_rungs` return further lines about searches.
+    """
 
     def __init__(
         self,
@@ -96,9 +99,9 @@ class LiveView:
             self._say(problem)
 
     def _print_lines(self) -> None:
-        """Print a line whenever a run ends, and a summary every PLAIN_SECONDS.
+        """Print a line whenever a run ends, and a summary every SUMMARY_INTERVAL_S.
 
-        After the sweep, read all runs once more, so that the runs that ended last are printed too.
+        At the end, read all runs once more, so that the runs that ended last are printed too.
         """
         already_shown = {
             snapshot.run.key for snapshot in self._poller.snapshots() if snapshot.status in FINISHED_STATES

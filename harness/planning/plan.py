@@ -1,33 +1,23 @@
 """Plan the runs of a set of tables: list every run once, with its state and cost."""
 
 from __future__ import annotations
-from collections.abc import Callable
-from collections.abc import Collection
-from collections.abc import Iterable
-from collections.abc import Sequence
-from dataclasses import dataclass
-from dataclasses import replace
+
+import math
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from functools import cached_property
+from pathlib import Path
+from typing import Literal
+
 from harness.config.expanded_table import ExpandedTable
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.cost_model import RunCost
-from harness.planning.cost_model import estimate_cost
-from harness.planning.cost_model import read_network_costs
-from harness.specs.base import EncoderSpec
-from harness.specs.base import RunSpec
-from harness.specs.base import Spec
-from harness.specs.base import subject_key
+from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
+from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import code_has_changed
 from harness.tracking.mlflow_tags import NAME_TAG
-from harness.tracking.record import FINISHED_STATES
-from harness.tracking.record import Record
-from harness.tracking.record import RecordError
+from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
-from pathlib import Path
-from typing import Literal
-import math
 
 RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
 
@@ -95,7 +85,7 @@ class Plan:
 
     @property
     def missing(self) -> tuple[PlannedRun, ...]:
-        """Return the runs that a sweep has to execute.
+        """Return the runs that the driver has to execute.
 
         A run whose record is unreadable is left out, because the user has to look at the record first.
         """

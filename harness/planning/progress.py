@@ -13,8 +13,8 @@ from harness.planning.plan import Plan, PlannedRun, read_status
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
 
-# A run is reported if it makes no update for the usual time of STUCK_UPDATES updates, and for at least STUCK_SECONDS,
-# because compiling or scoring a network can take several minutes.
+# A run is reported if it makes no update for the usual time of STALL_UPDATES updates, and for at least
+# MIN_STALL_TIMEOUT_S, because compiling or scoring a network can take several minutes.
 STALL_UPDATES, MIN_STALL_TIMEOUT_S = 100, 900.0
 # number of runs whose state is read from shared storage at each refresh; each run takes about eight file operations
 RUNS_PER_POLL = 8
@@ -82,26 +82,25 @@ def describe_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_
 class ProgressPoller:
     """The last known state of every run in a plan.
 
-    Storage that many machines share cannot answer thousands of requests a second. Each call of `look` therefore reads
-    only READ_AT_ONCE runs again: first those that have not been read for the longest time. Runs that are being executed
-    are read before all others, and finished runs are not read again.
+    Storage that many machines share cannot answer thousands of requests a second. Each call of `poll` therefore reads
+    only RUNS_PER_POLL runs again: first those that have not been read for the longest time. Runs that are being
+    executed are read before all others, and finished runs are not read again.
     """
 
     def __init__(self, plan: Plan, runs: RunsFolder, begun: Container[str] = (), dropped: Container[str] = ()) -> None:
         """Read all runs once.
 
-        `begun` contains the keys of the runs that this sweep has begun so far, and `dropped` those that it has dropped.
+        `begun` contains the keys of the runs that this driver has begun so far, and `dropped` those that it has
+        dropped.
         """
         self._runs, self._begun, self._dropped = runs, begun, dropped
         self._snapshots = {snapshot.run.key: snapshot for snapshot in read_snapshots(plan, runs)}
-        self._read_in_poll = dict.fromkeys(
-            self._snapshots, 0
-        )  # for each run, the number of the last call of `look` that read it
+        # for each run, the number of the last call of `poll` that read it
+        self._read_in_poll = dict.fromkeys(self._snapshots, 0)
         self._polls = 0
-        self._queued: set[str] = set()  # the runs in `begun` that `look` has noticed
-        self._last_change: dict[
-            str, tuple[int, float]
-        ] = {}  # for each run: its number of updates, and when it last changed
+        self._queued: set[str] = set()  # the runs in `begun` that `poll` has noticed
+        # for each run: its number of updates, and when it last changed
+        self._last_change: dict[str, tuple[int, float]] = {}
         self._reported: set[str] = set()
 
     def snapshots(self) -> list[RunSnapshot]:
@@ -128,21 +127,18 @@ class ProgressPoller:
         """Report each run that makes no more updates, for example because its node is frozen, but only once."""
         for key, (done, since) in self._last_change.items():
             snapshot, stalled_s = self._snapshots[key], time.monotonic() - since
-            if (
-                snapshot.status != "running"
-                or key in self._reported
-                or snapshot.progress is None
-                or snapshot.progress.updates_per_s <= 0
-            ):
+            progress = snapshot.progress
+            if snapshot.status != "running" or key in self._reported or progress is None or progress.updates_per_s <= 0:
                 continue
-            if done < snapshot.progress.total and stalled_s > stall_timeout_s(snapshot.progress):
+            if done < progress.total and stalled_s > stall_timeout_s(progress):
                 self._reported.add(key)
-                usual = f"{1 / snapshot.progress.updates_per_s:.2g} s"
+                usual = f"{1 / progress.updates_per_s:.2g} s"
                 problem = f"no update for {format_duration(stalled_s)}, although an update usually takes {usual}"
-                yield f"{run_title(snapshot.run)}: {problem}; if its process hangs, end it, and the sweep continues the run"
+                remedy = "if its process hangs, end it, and the sweep continues the run"
+                yield f"{run_title(snapshot.run)}: {problem}; {remedy}"
 
     def _read_priority(self, key: str) -> tuple[bool, int]:
-        # every tenth call of `look` first reads the runs that were not being executed so far, because other sweeps may
+        # every tenth call of `poll` first reads the runs that were not being executed so far, because other drivers may
         # have begun them
         executed = self._snapshots[key].status == "running" or key in self._begun
         return executed == (self._polls % 10 == 0), self._read_in_poll[key]

@@ -54,7 +54,7 @@ class Site:
 
     @property
     def ray_folder(self) -> Path:
-        """Return the folder for Ray's files during a sweep, which must be on storage that every node can read."""
+        """Return the folder for Ray's temporary files, which must be on storage that every node can read."""
         return self.home / "ray"
 
 

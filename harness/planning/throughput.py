@@ -1,26 +1,21 @@
 """Measure the speed of a machine from the records of earlier runs."""
 
 from __future__ import annotations
+
+import json
 from collections import defaultdict
-from collections.abc import Mapping
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
-from harness.planning.cost_model import Speed
-from harness.planning.cost_model import read_network_costs
+from harness.planning.cost_model import Speed, read_network_costs
 from harness.planning.machines import Machine
-from harness.specs.base import RunSpec
-from harness.specs.base import subject_key
-from harness.specs.costs import Workload
-from harness.specs.costs import WorkloadShape
+from harness.specs.base import RunSpec, subject_key
+from harness.specs.costs import Workload, WorkloadShape
 from harness.specs.kinds import parse_spec
-from harness.tracking.record import Record
-from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import REHEARSAL_FOLDER
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import REHEARSAL_FOLDER, UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import read_spec
-import json
 
 
 def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from harness.core.errors import ConfigError
 from harness.planning.plan import PlannedRun
 
-# In each update, a device waits for the other devices as long as it takes to process EXCHANGE_IMAGES images.
+# In each update, a device waits for the other devices as long as it takes to process SYNC_OVERHEAD_IMAGES images.
 # With 20 images, the predicted times for a ResNet-50 on 8 to 256 H100s agree within 10 % with docs/speed.md.
 SYNC_OVERHEAD_IMAGES = 20
 # An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
@@ -25,7 +25,7 @@ class GpuAllocation:
 
     `workers` contains the number of devices for some runs, by run key; all other runs use `gpus_per_run` devices.
 
-    recomputing: keys of the runs that compute activations a second time to save memory.
+    recomputing_runs: keys of the runs that compute activations a second time to save memory.
     """
 
     gpus: int

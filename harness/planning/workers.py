@@ -1,4 +1,4 @@
-"""Choose the number of GPUs for each run: enough for its memory, and more if this ends the whole sweep sooner."""
+"""Choose the number of GPUs for each run: enough for its memory, and more if all runs then end sooner."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from harness.training.batch_plan import BatchPlan, BatchPlanError
 
 CONVERGENCE_RATIO = 0.99  # the search for the best numbers of GPUs stops when a round saves less than 1 % of the time
 MAX_SIMULATED_RUNS = 100_000  # limit for trying all combinations: simulating so many runs takes 0.3 s
-RESTART_BUDGET_RUNS = 1_000  # a search has STARTED_RUNS / (number of runs) starting points, but at least one
+RESTART_BUDGET_RUNS = 1_000  # a search has RESTART_BUDGET_RUNS / (number of runs) starting points, but at least one
 MIN_GROUP_FRACTION = 0.01  # the search skips groups of similar runs that make up less than this part of the total work
 MAX_GPUS = 512  # the largest number of GPUs for which docs/speed.md has a prediction
 
@@ -30,11 +30,12 @@ def choose_worker_counts(
 ) -> dict[str, int]:
     """Return the number of workers of each run by its key; on a cluster with GPUs, every worker has its own GPU.
 
-    `requested` is the number of workers that the user has set for all runs except small evaluations. If the user has set no
-    number, each run gets enough GPUs for its memory, and more if this makes the whole sweep end earlier; see
-    `_minimize_wall_time`. A small run has one worker, because it would end before several workers had started. A pretraining that
-    is too large for any number of GPUs may fit if it recomputes activations; see `runs_needing_recomputation`. Raises ConfigError if a
-    run does not fit into the memory of the GPUs, or uses bfloat16 although a GPU does not support it.
+    `requested` is the number of workers that the user has set for all runs except small evaluations. If the user has
+    set no number, each run gets enough GPUs for its memory, and more if this makes the last run end earlier; see
+    `_minimize_wall_time`. A small run has one worker, because it would end before several workers had started. A
+    pretraining that is too large for any number of GPUs may fit if it recomputes activations; see
+    `runs_needing_recomputation`. Raises ConfigError if a run does not fit into the memory of the GPUs, or uses bfloat16
+    although a GPU does not support it.
     """
     if not gpus.bfloat16:
         check_no_bfloat16(todo)
@@ -55,11 +56,8 @@ def choose_worker_counts(
     fewest = {key: options[0] for key, options in counts.items()}
     if all(len(options) == 1 for options in counts.values()):
         return fewest
-    return _minimize_wall_time(
-        todo,
-        counts,
-        GpuAllocation(gpus.count, recomputing_runs=runs_needing_recomputation(plan, fewest, gpus.memory_gb)),
-    )
+    recomputing = runs_needing_recomputation(plan, fewest, gpus.memory_gb)
+    return _minimize_wall_time(todo, counts, GpuAllocation(gpus.count, recomputing_runs=recomputing))
 
 
 def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
@@ -76,16 +74,18 @@ def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
 def _minimize_wall_time(
     todo: Sequence[PlannedRun], counts: Mapping[str, Sequence[int]], allocation: GpuAllocation
 ) -> dict[str, int]:
-    """Choose the number of GPUs of each run from `counts`, so that the whole sweep ends as early as possible.
+    """Choose the number of GPUs of each run from `counts`, so that the last run ends as early as possible.
 
     Similar runs, which have the same kind, encoder, image size and possible numbers of GPUs, form a group and get the
     same number of GPUs. If there are only a few combinations of numbers of GPUs, all combinations are tried.
 
     If there are many combinations, a search starts with about the same number of GPUs for every run, and then improves
     this number for one group of similar runs at a time. Each round of the search goes through all groups that make up
-    at least the fraction SHARE of the work. The search ends when a round shortens the sweep by less than 1 %, or when
-    the GPUs are busy nearly all of the time. For small sweeps, the search is repeated with several starting points.
+    at least the fraction MIN_GROUP_FRACTION of the work. The search ends when a round saves less than 1 % of the time,
+    or when the GPUs are busy nearly all of the time. For small plans, the search is repeated with several starting
+    points.
     """
+    total_hours = total_device_hours(todo)
 
     def wall_time(workers: Mapping[str, int]) -> float:
         return wall_hours(todo, replace(allocation, workers=workers))
@@ -97,9 +97,7 @@ def _minimize_wall_time(
 
     def improve(chosen: dict[str, int]) -> dict[str, int]:
         best, before = wall_time(chosen), math.inf
-        while (
-            best < before * CONVERGENCE_RATIO and best * CONVERGENCE_RATIO > total_device_hours(todo) / allocation.gpus
-        ):
+        while best < before * CONVERGENCE_RATIO and best * CONVERGENCE_RATIO > total_hours / allocation.gpus:
             before = best
             for keys in groups:
                 for count in counts[keys[0]]:
@@ -122,7 +120,7 @@ def _minimize_wall_time(
     groups = [
         [run.key for run in runs]
         for runs in similar.values()
-        if total_device_hours(runs) >= MIN_GROUP_FRACTION * total_device_hours(todo)
+        if total_device_hours(runs) >= MIN_GROUP_FRACTION * total_hours
     ]
     starts = sorted(map(at_least, sorted({count for possible in counts.values() for count in possible})), key=wall_time)
     return min(map(improve, starts[: max(1, RESTART_BUDGET_RUNS // len(todo))]), key=wall_time)

@@ -60,7 +60,7 @@ def resource_demands(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
 class RehearsedRuns:
     """The full runs that a rehearsal tries in short versions.
 
-    `stand_ins` maps the key of each short run to the key of its full run.
+    `full_run_keys` maps the key of each short run to the key of its full run.
     """
 
     plan: Plan

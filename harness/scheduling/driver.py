@@ -43,7 +43,7 @@ if TYPE_CHECKING:  # importing these modules takes seconds, because they import 
 
 @dataclass(frozen=True)
 class DriverOutcome:
-    """The runs that a sweep could not finish, and how many seconds it took to start Ray and to execute the runs."""
+    """The runs that a driver could not finish, and how many seconds it took to start Ray and to execute the runs."""
 
     failed: tuple[PlannedRun, ...]
     skipped: tuple[PlannedRun, ...]
@@ -53,7 +53,7 @@ class DriverOutcome:
     gpus: ClusterGpus
 
 
-# seconds that a rehearsal waits for a process that does not answer; sweeps wait longer, because their runs are longer
+# seconds that a rehearsal waits for a process that does not answer; full runs wait longer
 REHEARSAL_RANK_TIMEOUT_S = 300.0
 # how many trials Tune may start at the same time; usually there are fewer, because the scheduler only suggests as many
 # runs as there is room for
@@ -73,7 +73,7 @@ def execute_plan(
     With `rehearsed`, the plan contains short versions of the full runs, and each short run uses as many GPUs as its
     full run will use. The key of each run is added to `begun` when the run begins.
 
-    Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the sweep to end.
+    Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end.
     """
     started = time.monotonic()
     check_imported_encoders(plan, site.runs)
@@ -111,7 +111,7 @@ def execute_plan(
             scheduler.early_stoppers = early_stoppers = (
                 make_early_stoppers(plan, site.runs, say) if rehearsed is None else []
             )
-            write_lease(Path(scratch))  # this lease tells `harness gc` that the sweep is running
+            write_lease(Path(scratch))  # this lease tells `harness gc` that the driver is running
             stack.callback(Heartbeat(Path(scratch)).stop)
             describe_rungs = [stopper.describe_rungs for stopper in early_stoppers]
             stack.enter_context(LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, describe_rungs))
@@ -123,7 +123,7 @@ def execute_plan(
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSAL_RANK_TIMEOUT_S, checkpoint_seconds=0.0)
             failures = FailureCallback(retries, scheduler.on_trial_start, partial(exclude_node, stop_file))
-            # Only Ray Train abandons places, and looking for them reads the reservations of all runs so far.
+            # Only Ray Train abandons placement groups, and looking for them reads those of all runs so far.
             cleanup = [PlacementGroupCleanup()] if any(demand.workers > 1 for demand in demands.values()) else []
             _run_tuner(scheduler, [failures, Watchdog(site.runs, say), *cleanup], context, scratch)
         ended = time.monotonic()
@@ -173,7 +173,7 @@ def _run_tuner(scheduler: Scheduler, callbacks: list[Callback], context: RunCont
             reuse_actors=True,
         ),
         run_config=tune.RunConfig(
-            name="sweep",
+            name="runs",
             # a temporary folder is enough, because the folders of the runs contain everything that must be kept
             storage_path=scratch,
             verbose=0,
@@ -185,7 +185,7 @@ def _run_tuner(scheduler: Scheduler, callbacks: list[Callback], context: RunCont
 
 
 def _trainable(config: dict[str, Any], context: RunContext, scratch: str) -> None:
-    """Execute a trial. Only processes that execute trials import torch, so that the sweep starts seconds sooner."""
+    """Execute a trial. Only processes that execute trials import torch, so that the driver starts seconds sooner."""
     from harness.scheduling.trial import run_trial  # noqa: PLC0415  # imports torch
 
     run_trial(config, context, scratch)

@@ -43,7 +43,7 @@ SAVE_INTERVAL_S = 10.0  # how often the elapsed time of a search is saved
 class _Training:
     """A training of a search; the schedulers of Ray Tune know it by `trial_id`, which is its run key.
 
-    run: the training in the plan, as long as this sweep has to work on it.
+    run: the training in the plan, as long as this driver has to work on it.
     reached: for each rung that the training has reached, the number of updates and the accuracy.
     passed: the number of rungs at which the scheduler has let the training continue.
     """
@@ -56,7 +56,7 @@ class _Training:
 
 
 def make_tune_scheduler(search: SearchConfig) -> TrialScheduler:
-    """Return the scheduler of Ray Tune that a search uses; for this scheduler, rung r is at the time REDUCTION ** r."""
+    """Return the Tune scheduler of a search; for this scheduler, rung r is at the time REDUCTION_FACTOR ** r."""
     options: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
     if search.scheduler == "asha":
         return AsyncHyperBandScheduler(
@@ -89,9 +89,8 @@ class EarlyStopper:
         self._not_started = {key for key in self._stoppable if missing[key].status == "missing"}
         self._stopped = read_stopped_trainings(name, plan.profile)
         self._earlier_hours = read_elapsed_hours(name, plan.profile)
-        self._next_to_judge = [0] * len(
-            self._fractions
-        )  # for each rung, the position of the training that is judged next
+        # for each rung, the position of the training that is judged next
+        self._next_to_judge = [0] * len(self._fractions)
         self._judged = [0] * len(self._fractions)
         for training in self._trainings.values():
             self._scheduler.on_trial_add(None, training)
@@ -183,7 +182,7 @@ class EarlyStopper:
         self._stopped |= updates
         for key in updates:
             self._trainings[key].run = None
-        with suppress(OSError):  # if the file cannot be written, the next sweep comes to the same decisions
+        with suppress(OSError):  # if the file cannot be written, the next driver comes to the same decisions
             write_json(stopped_trainings_path(self._name, self._profile), self._stopped)
 
 

@@ -23,7 +23,7 @@ class PlacementError(WorkerLostError):
 
 
 class UnsuitableNodeError(PlacementError):
-    """Raised on a node that no run of the sweep can use; `node` is Ray's id of this node."""
+    """Raised on a node that no run of the driver can use; `node` is Ray's id of this node."""
 
     def __init__(self, problem: str, node: str = "") -> None:
         super().__init__(problem)
@@ -36,7 +36,7 @@ def is_worker_lost(error: BaseException) -> bool:
         return is_worker_lost(error.cause)
     if isinstance(error, RayError | RayTrainError | WorkerLostError):
         return True
-    from torch.distributed import DistError  # noqa: PLC0415  # a sweep without failures never imports torch
+    from torch.distributed import DistError  # noqa: PLC0415  # a driver without failures never imports torch
 
     return isinstance(error, DistError) or (isinstance(error, RuntimeError) and GLOO_ERROR_MARKER in str(error))
 
@@ -52,9 +52,8 @@ def describe_lost_rank(failures: Mapping[int, BaseException]) -> str | None:
     dead = {rank: error for rank, error in failures.items() if isinstance(error, RayError | RayTrainError)} or failures
     rank, error = min(dead.items())
     reason = describe_lost_worker(error)
-    hint = (
-        ", or another rank did not answer in time" if reason == PROCESS_DIED_MESSAGE else ""
-    )  # NCCL ends ranks that wait too long
+    # NCCL ends ranks that wait too long
+    hint = ", or another rank did not answer in time" if reason == PROCESS_DIED_MESSAGE else ""
     return f"rank {rank}: {reason}{hint}"
 
 

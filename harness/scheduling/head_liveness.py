@@ -32,7 +32,7 @@ def accepts_connections(address: str) -> bool:
 
 
 class HeadMonitor:
-    """Calls the function `lost` from a background thread once `there` has returned False for LOST_SECONDS."""
+    """Calls `on_lost` from a background thread once `is_alive` has returned False for HEAD_TIMEOUT_S."""
 
     def __init__(self, is_alive: Callable[[], bool], on_lost: Callable[[], None]) -> None:
         self._is_alive, self._on_lost = is_alive, on_lost

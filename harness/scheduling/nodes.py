@@ -30,23 +30,23 @@ def draining_nodes() -> set[str]:
 
 
 def exclude_node(stop_file: str | Path, node: str) -> None:
-    """Tell the sweep with the stop file `stop_file` not to use a node; unlike draining, this leaves the node to others."""
-    folder = Path(f"{stop_file}-refused")
+    """Tell the driver with this stop file not to use a node; unlike draining, this leaves the node to others."""
+    folder = Path(f"{stop_file}-excluded")
     with suppress(OSError):  # shared storage fails now and then; the next run on the node tries again
         folder.mkdir(exist_ok=True)
         (folder / node).touch()
 
 
 def excluded_nodes(stop_file: str | Path) -> set[str]:
-    """Return the ids of the nodes that the sweep with the stop file `stop_file` must not use."""
+    """Return the ids of the nodes that the driver with this stop file must not use."""
     try:
-        return set(os.listdir(f"{stop_file}-refused"))
+        return set(os.listdir(f"{stop_file}-excluded"))
     except OSError:
         return set()
 
 
 def node_label_selector(stop_file: str) -> dict[str, str] | None:
-    """Return the label selector with which Ray places nothing on refused nodes; None if there are no such nodes."""
+    """Return the label selector with which Ray places nothing on excluded nodes; None if there are no such nodes."""
     nodes = ",".join(sorted(excluded_nodes(stop_file)))
     return {"ray.io/node-id": f"!in({nodes})"} if nodes else None
 
@@ -78,7 +78,7 @@ def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
 
 
 def usable_nodes(stop_file: Path) -> dict[str, dict[str, float]]:
-    """Return the resources of each node that is alive and stays; ask the runs on all other living nodes to stop.
+    """Return the resources of each node that is alive and stays; ask the runs on all draining nodes to stop.
 
     Runs that are asked to stop save their progress, and continue on another node.
     """

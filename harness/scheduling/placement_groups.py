@@ -12,15 +12,15 @@ from ray.util.placement_group import PlacementGroup, remove_placement_group
 
 
 def release_abandoned_placement_groups() -> None:
-    """Release the CPUs and GPUs that processes of this sweep had reserved before they died.
+    """Release the CPUs and GPUs that processes of this driver had reserved before they died.
 
-    Ray keeps such reservations (placement groups) until the sweep ends, and moves those of a lost node to the next free
-    node. Ray Train releases them only if Ray's dashboard is running.
+    Ray keeps such reservations (placement groups) until the driver ends, and moves those of a lost node to the next
+    free node. Ray Train releases them only if Ray's dashboard is running.
     """
     job = ray.get_runtime_context().get_job_id()
     table = ray._private.state.state._connect_and_get_accessor().get_placement_group_table()
     for group in map(PlacementGroupTableData.FromString, table):
-        creator = ray.ActorID(group.creator_actor_id)  # nil if the sweep itself has made the reservation
+        creator = ray.ActorID(group.creator_actor_id)  # nil if the driver itself has made the reservation
         if group.state == group.REMOVED or group.creator_job_id.hex() != job or creator.is_nil():
             continue
         if ray._private.state.actors(creator.hex()).get("State") == "DEAD":
@@ -28,7 +28,7 @@ def release_abandoned_placement_groups() -> None:
 
 
 class PlacementGroupCleanup(Callback):
-    """Regularly releases the places of runs that have died, so that their next attempts can use these places."""
+    """Regularly releases the placement groups of runs that have died, so that their next attempts can be placed."""
 
     INTERVAL_S = 15.0
 

@@ -23,7 +23,7 @@ from harness.scheduling.nodes import node_resources
 from harness.scheduling.versions import check_node_versions
 
 CONNECT_TIMEOUT_S = 5.0
-# GREETING is the first message of an HTTP/2 connection, with an empty SETTINGS frame.
+# HTTP2_PREFACE is the first message of an HTTP/2 connection, with an empty SETTINGS frame.
 # A gRPC server answers with a SETTINGS frame of its own, whose fourth byte is the type of the frame.
 HTTP2_PREFACE, HTTP2_SETTINGS_TYPE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0)), 4
 START_ATTEMPTS = 3

@@ -33,13 +33,12 @@ ERROR_RETRIES = 2  # a run that raises an error is tried again twice, from its l
 LOST_WORKER_RETRIES = 10
 PLACEMENT_TIMEOUT_S = 3600.0  # if a run waits this long for free CPUs and GPUs, this counts as one lost worker
 
-NODE_ADDRESS_PATTERN = re.compile(
-    r"\bip=([^,)\s]+)"
-)  # finds the address of a node in Ray's message about an error in another process
+# finds the address of a node in Ray's message about an error in another process
+NODE_ADDRESS_PATTERN = re.compile(r"\bip=([^,)\s]+)")
 
 
 class RetryCounter:
-    """Counts the failed attempts of a sweep, and writes each of them to the file attempts.jsonl of its run.
+    """Counts the failed attempts of each run, and writes them to the file attempts.jsonl of the run.
 
     In a rehearsal, a run that raised an error is not retried, and a run whose worker was lost is retried once.
     `say` prints a line for the user, and `clock` returns the time in seconds.
@@ -102,7 +101,7 @@ class RetryCounter:
             record_failure(self._runs, key, self.failure_reason(key))
 
     def _unplaced_too_long(self, key: str, error: PlacementError) -> bool:
-        """Return whether the run has waited UNPLACED_SECONDS for CPUs and GPUs; tell the user when the wait begins."""
+        """Return whether the run has waited PLACEMENT_TIMEOUT_S for CPUs and GPUs; say when the wait begins."""
         if key not in self._unplaced_since:
             self._unplaced_since[key] = self._clock()
             self._say(f"{self._runs.run_folder(key)}: {error}; the run waits for a place")
@@ -136,13 +135,13 @@ class RetryCounter:
 
 
 class FailureCallback(Callback):
-    """Passes errors of failed attempts from Ray Tune to `attempts`, and calls `started` when a trial starts.
+    """Passes errors of failed attempts from Ray Tune to `retries`, and calls `on_start` when a trial starts.
 
-    `refuse` is called with the id of each unsuitable node, which may have no access to the files of the sweep.
+    `exclude_node` is called with the id of each unsuitable node, which may have no access to the files of the driver.
 
     Ray Tune calls `on_trial_error` only after it has told our scheduler that the attempt has ended.
 
-    An exception in `on_trial_error` would end the whole sweep, so this method must not pass on errors of the storage.
+    An exception in `on_trial_error` would end the driver, so this method must not pass on errors of the storage.
     """
 
     def __init__(

@@ -23,10 +23,10 @@ from harness.tracking.record import FINISHED_STATES
 if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
     from harness.scheduling.early_stopping import EarlyStopper
 
-RUNNING_ELSEWHERE = "elsewhere"  # the result of an attempt if another sweep is working on the run
+RUNNING_ELSEWHERE = "elsewhere"  # the result of an attempt if another driver is working on the run
 STOPPED = "stopped"  # the result of an attempt that was asked to stop
 STATUS_POLL_INTERVAL_S = 2.0
-RUNS_PER_POLL = 20  # how many runs of other sweeps are read from shared storage at a time
+RUNS_PER_POLL = 20  # how many runs of other drivers are read from shared storage at a time
 NODE_POLL_INTERVAL_S = 5.0
 # the possible states of an unfinished run on which no process works
 IDLE_STATUSES: tuple[RunStatus, ...] = ("interrupted", "missing")
@@ -64,12 +64,12 @@ class Scheduler(Searcher):
 
         The attribute `begun` contains the keys of all runs that were passed to Tune so far.
 
-        `demands` maps the key of each run to the resources that the run needs. `usable_nodes` returns the nodes that are
-        alive. When the sweep starts, the nodes that are alive must be large enough for every run. `on_unneeded` is called
-        with the key of a run or encoder as soon as all runs in `missing` that depend on it have finished.
+        `demands` maps the key of each run to the resources that the run needs. `usable_nodes` returns the nodes that
+        are alive. When the driver starts, the nodes that are alive must be large enough for every run. `on_unneeded` is
+        called with the key of a run or encoder as soon as all runs in `missing` that depend on it have finished.
 
-        The searches in the attribute `searches` pause and stop their trainings. The attribute `dropped` contains the
-        keys of the trainings that they have stopped, and of their evaluations.
+        The objects in the attribute `early_stoppers` pause and stop the trainings of searches. The attribute `dropped`
+        contains the keys of the trainings that they have stopped, and of their evaluations.
         """
         super().__init__(metric=None, mode=None)
         self._read_status, self._usable_nodes, self._retries, self._say = read_status, usable_nodes, retries, say
@@ -100,7 +100,7 @@ class Scheduler(Searcher):
 
     @property
     def is_complete(self) -> bool:
-        """Return whether no run is waiting, running, or being executed by another sweep."""
+        """Return whether no run is waiting, running, or being executed by another driver."""
         return not (self._waiting or self._running or self._watched_runs)
 
     def suggest(self, trial_id: str) -> dict[str, Any] | str | None:
@@ -209,7 +209,7 @@ class Scheduler(Searcher):
         else:
             self._finish(run, str(state))
         for companion in self._companions.pop(trial_id):
-            # a run that failed in an earlier sweep is tried again
+            # a run that failed under an earlier driver is tried again
             self._poll_run(companion, retry_on=(*IDLE_STATUSES, "failed"))
 
     def _finish(self, run: PlannedRun, state: str) -> None:
@@ -234,7 +234,7 @@ class Scheduler(Searcher):
         return dropped
 
     def _poll_watched_runs(self) -> None:
-        """Check the runs on which other sweeps work: record those that have ended, and continue abandoned ones."""
+        """Check the runs on which other drivers work: record those that have ended, and continue abandoned ones."""
         if not self._watched_runs or time.monotonic() - self._watched_polled_at < STATUS_POLL_INTERVAL_S:
             return
         self._watched_polled_at = time.monotonic()
@@ -243,7 +243,7 @@ class Scheduler(Searcher):
             self._poll_run(run, retry_on)
 
     def _poll_run(self, run: PlannedRun, retry_on: tuple[RunStatus, ...]) -> None:
-        """Check a run that another sweep may execute; queue it if its state is in `retry_on` and retries are left."""
+        """Check a run that another driver may execute; queue it if its state is in `retry_on` and retries are left."""
         state = self._read_status(run)
         if state == "running":
             self._watched_runs.append((run, retry_on))
@@ -258,7 +258,7 @@ class Scheduler(Searcher):
             self._waiting.insert(0, run)
 
     def save(self, checkpoint_path: str) -> None:
-        """Do nothing, because a new sweep reads the state of all runs from their records."""
+        """Do nothing, because a new driver reads the state of all runs from their records."""
 
     def restore(self, checkpoint_path: str) -> None:
         """Do nothing, because `save` stores nothing."""
@@ -269,7 +269,7 @@ class InOrderTrialScheduler(FIFOScheduler):
 
     When a trial finishes, Tune's own FIFO scheduler gives its process to the oldest trial that has not begun. Tune then
     ends the new process that it was starting for this oldest trial. The same happens with every following trial. A
-    large sweep would therefore start a process for every run, and end most of them while they still import torch.
+    large plan would therefore need a new process for every run, and most would be ended while they still import torch.
     """
 
     def choose_trial_to_run(self, tune_controller: Any) -> None:
@@ -277,7 +277,7 @@ class InOrderTrialScheduler(FIFOScheduler):
 
 
 def trial_resources(config: dict[str, Any], stop_file: str = "") -> PlacementGroupFactory:
-    """Return the resources that Tune reserves for a trial of the sweep with the stop file `stop_file`."""
+    """Return the resources that Tune reserves for a trial, on a node that the driver has not excluded."""
     demand = ResourceDemand(**config["demand"])
     bundle = COORDINATOR_BUNDLE if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
     selector = node_label_selector(stop_file)

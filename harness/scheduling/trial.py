@@ -52,7 +52,7 @@ def run_trial(config: dict[str, Any], context: RunContext, scratch: str) -> None
 def _bind_to_node(context: RunContext) -> RunContext:
     """Add the id of this node to the context; raise UnplacedError if the node is not suitable.
 
-    The sweep has compared the versions of all nodes when it started, but nodes may have joined the cluster since then.
+    The driver has compared the versions of all nodes when it started, but nodes may have joined the cluster since then.
     Tune ends a process that raises an error, and does not use it for further runs.
     """
     node = current_node_id()
@@ -60,7 +60,7 @@ def _bind_to_node(context: RunContext) -> RunContext:
         raise PlacementError("its node will soon be shut down")
     if mismatch := describe_version_mismatch(package_versions(), context.versions):
         raise UnsuitableNodeError(f"node {socket.gethostname()} has {mismatch}; {VERSIONS_REMEDY}", node)
-    # the folder of the stop file is in HARNESS_HOME, and only this sweep has made it
+    # the folder of the stop file is in HARNESS_HOME, and only this driver has made it
     for folder in (Path(context.stop).parent, Path(context.data)) if context.stop else ():
         try:
             folder.stat()
@@ -86,7 +86,7 @@ def _run_single_worker(config: dict[str, Any], context: RunContext, demand: Reso
 
 
 def _attempt_run(config: dict[str, Any], context: RunContext) -> str:
-    """Execute the run and return its final state, ELSEWHERE if another process executes it, or STOPPED after a stop."""
+    """Execute the run and return its final state, STOPPED, or RUNNING_ELSEWHERE if another process has it."""
     try:
         return execute_run(config["key"], context, config["companions"]).state
     except RunBusyError:
@@ -124,7 +124,7 @@ def _run_with_ray_train(config: dict[str, Any], context: RunContext, demand: Res
 
 
 def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunContext) -> str:
-    """Return STOPPED if the run was stopped, or ELSEWHERE if another sweep executes it; otherwise raise the error."""
+    """Return STOPPED if the run was stopped, or RUNNING_ELSEWHERE if another driver has it; else raise the error."""
     failures = getattr(error, "worker_failures", None) or {0: getattr(error, "controller_failure", error)}
     for failure in failures.values():
         if isinstance(failure, Stopped):

@@ -20,7 +20,7 @@ DEATH_DETECTION_S = 30.0  # seconds until Ray notices that a node was killed
 
 
 def package_versions() -> dict[str, str]:
-    """Return the versions of Python and of the packages in PACKAGES that this process uses."""
+    """Return the versions of Python and of the packages in CHECKED_PACKAGES that this process uses."""
     return {"Python": platform.python_version()} | {name: _installed_version(name) for name in CHECKED_PACKAGES}
 
 
@@ -57,7 +57,7 @@ def check_node_versions() -> None:
 def _wait_for_node_death(node: str) -> bool:
     """Return whether a node has failed.
 
-    Wait up to DEATH_SECONDS, because Ray lists killed nodes as alive for a while.
+    Wait up to DEATH_DETECTION_S, because Ray lists killed nodes as alive for a while.
     """
     deadline = time.monotonic() + DEATH_DETECTION_S
     while node in alive_nodes():

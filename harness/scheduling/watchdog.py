@@ -20,10 +20,10 @@ from harness.tracking.lease import LeaseOwner, last_heartbeat_ns, read_lease
 from harness.tracking.runs_folder import RunsFolder
 
 POLL_INTERVAL_S = 60.0
-# Looking at a run takes about four file operations, so a sweep of more runs than this looks at them less often.
+# Polling a run takes about four file operations, so with more runs than this, they are polled less often.
 RUNS_PER_POLL = 120
-# The live view reports a run after `stall_timeout_s` seconds without an update. After HANGING times as many seconds, the
-# process of the run is ended.
+# The live view reports a run after `stall_timeout_s` seconds without an update. After STALL_TIMEOUT_FACTOR times as
+# many seconds, the process of the run is ended.
 STALL_TIMEOUT_FACTOR = 4
 HEARTBEAT_TIMEOUT_S = 900.0  # a process is ended if it does not renew its lease for this long
 
@@ -41,7 +41,7 @@ class Watchdog(Callback):
 
     Ray then reports that the process has died, and the run is tried again like every run that has lost its worker. A
     process that still renews its lease is ended only if this object has seen it make updates, because copying a dataset
-    to the node before the first update can take hours. The time is measured in looks, so it does not count while this
+    to the node before the first update can take hours. The time is measured in polls, so it does not count while this
     process is stopped too.
     """
 
@@ -60,7 +60,7 @@ class Watchdog(Callback):
         self._heartbeats: dict[Path, tuple[int | None, float]] = {}
 
     def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
-        """Look at all runs that Ray Tune is executing, unless the last look was too recent."""
+        """Poll all runs that Ray Tune is executing, unless the last poll was too recent."""
         if self._clock() - self._polled_at < self._interval_s:
             return
         self._polled_at = self._clock()
@@ -79,7 +79,7 @@ class Watchdog(Callback):
         self._interval_s = POLL_INTERVAL_S * max(1.0, len(running) / RUNS_PER_POLL)
 
     def _check_heartbeat(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
-        """Describe the problem if the lease was not renewed for FROZEN_SECONDS."""
+        """Describe the problem if the lease was not renewed for HEARTBEAT_TIMEOUT_S."""
         beat = last_heartbeat_ns(folder)
         last, silent_s = before.get(folder, (None, 0.0))
         silent_s = silent_s + self._interval_s if beat == last else 0.0

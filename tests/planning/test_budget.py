@@ -198,7 +198,7 @@ def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
     budget=st.integers(0, 40),
 )
 def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[int]], budget: int) -> None:
-    """Check that `select_within_budget` leaves too little budget for another table, and finds the most tables if they share no runs."""
+    """Check that no further table fits into the budget, and that the most tables are found if they share no runs."""
     named = {"abcde"[number]: keys for number, keys in enumerate(wants)}
     price = {
         chosen: sum(costs[key] for key in set().union(*(named[name] for name in chosen)))

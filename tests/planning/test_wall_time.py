@@ -49,7 +49,7 @@ def choice(key: str, candidates: tuple[str, ...], hours: float) -> PlannedRun:
 
 
 @st.composite
-def sweeps(draw: st.DrawFn) -> list[PlannedRun]:
+def run_graphs(draw: st.DrawFn) -> list[PlannedRun]:
     """Draw random runs of every kind that take whole hours, so that many of them end at the same time."""
     first = [pretraining(f"p{number}", draw(st.integers(1, 6))) for number in range(draw(st.integers(0, 5)))]
     subjects = st.sampled_from([*(run.key for run in first), "finished"])
@@ -87,13 +87,13 @@ def driven(todo: list[PlannedRun], places: int) -> float:
         frontier.on_trial_complete(trial, {"state": "done"})
 
 
-@given(todo=sweeps(), places=st.integers(1, 4))
+@given(todo=run_graphs(), places=st.integers(1, 4))
 def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[PlannedRun], places: int) -> None:
     """Check that the predicted hours equal those of a simulation with the sweep's own scheduler."""
     assert wall_hours(todo, GpuAllocation(places)) == driven(todo, places)
 
 
-@given(todo=sweeps(), places=st.integers(1, 4), per_run=st.integers(1, 3), rest=st.integers(0, 2))
+@given(todo=run_graphs(), places=st.integers(1, 4), per_run=st.integers(1, 3), rest=st.integers(0, 2))
 def test_bounds_of_list_scheduling(todo: list[PlannedRun], places: int, per_run: int, rest: int) -> None:
     """Check the predicted time against lower bounds (longest chain, work per slot) and Graham's upper bound."""
     cluster = GpuAllocation(places * per_run + min(rest, per_run - 1), per_run)

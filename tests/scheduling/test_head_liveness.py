@@ -35,7 +35,7 @@ def lost_after(answers: Iterable[bool], monkeypatch: pytest.MonkeyPatch) -> int 
 
 
 def test_a_silent_head_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a head node that stops answering is reported LOST_SECONDS after its last answer."""
+    """Check that a head node that stops answering is reported HEAD_TIMEOUT_S after its last answer."""
     assert lost_after([True, True, False, False, False], monkeypatch) == 5
 
 

@@ -21,7 +21,7 @@ from harness.scheduling import scheduler
 from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import Scheduler
 from harness.tracking.runs_folder import RunsFolder
-from tests.planning.test_wall_time import sweeps
+from tests.planning.test_wall_time import run_graphs
 
 STEPS = 2000  # a simulated sweep that has not ended after so many steps counts as hanging
 SHARES = (0.1, 0.25, 0.3, 0.5, 1.0)
@@ -66,7 +66,7 @@ class Cluster:
 @st.composite
 def packed(draw: st.DrawFn) -> tuple[list[PlannedRun], dict[str, ResourceDemand], int]:
     """Draw random runs, the resources that they request, and a number of GPUs that is enough for each single run."""
-    todo = draw(sweeps())
+    todo = draw(run_graphs())
     gpus = draw(st.integers(1, 4))
     several = draw(st.integers(1, gpus))
     share = draw(st.sampled_from(SHARES))

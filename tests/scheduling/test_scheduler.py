@@ -24,15 +24,15 @@ Planning = Callable[..., Plan]
 ONE = ResourceDemand(workers=1, cpus=1, gpu=0.0)
 
 
-class Tries:
-    """A replacement for the retry counter `Attempts`; a test sets which runs have no retries left."""
+class FakeRetryCounter:
+    """A replacement for `RetryCounter`; a test sets which runs have no retries left."""
 
     def __init__(self) -> None:
-        self.no_more: set[str] = set()
+        self.exhausted: set[str] = set()
         self.given_up: list[str] = []
 
     def is_exhausted(self, key: str) -> bool:
-        return key in self.no_more
+        return key in self.exhausted
 
     def give_up(self, key: str) -> None:
         self.given_up.append(key)
@@ -43,15 +43,15 @@ class Tune:
 
     def __init__(self, plan: Plan, finished: set[str], demand: ResourceDemand = ONE) -> None:
         self.on_disk: dict[str, RunStatus] = {}
-        self.living = {"node": {"CPU": float(len(plan.missing))}}
-        self.tries, self.said, self.unneeded = Tries(), list[str](), list[str]()
-        self.frontier = Scheduler(
+        self.nodes = {"node": {"CPU": float(len(plan.missing))}}
+        self.retries, self.said, self.unneeded = FakeRetryCounter(), list[str](), list[str]()
+        self.scheduler = Scheduler(
             plan.missing,
             finished,
             lambda run: self.on_disk[run.key],
             {run.key: demand for run in plan.missing},
-            lambda: self.living,
-            self.tries,  # type: ignore[arg-type]  # `Tries` has the methods that the scheduler calls
+            lambda: self.nodes,
+            self.retries,  # type: ignore[arg-type]  # `FakeRetryCounter` has the methods that the scheduler calls
             self.said.append,
             self.unneeded.append,
         )
@@ -61,7 +61,7 @@ class Tune:
 
     def ask(self) -> Any:
         """Return the next run, or the scheduler's answer if it suggests no run."""
-        answer = self.frontier.suggest(str(len(self.started)))
+        answer = self.scheduler.suggest(str(len(self.started)))
         if not isinstance(answer, dict):
             return answer
         self.answers.append(answer)
@@ -71,14 +71,14 @@ class Tune:
     def end(self, run: PlannedRun, state: str | None) -> None:
         """Report that a run has ended with `state` or, if `state` is None, with an error in its last attempt."""
         if state is None:
-            self.tries.no_more.add(run.key)
+            self.retries.exhausted.add(run.key)
             self.on_disk[run.key] = "failed"
         self.end_attempt(run, state)
 
     def end_attempt(self, run: PlannedRun, state: str | None) -> None:
         """Report that the latest trial of a run has ended with `state` or, if `state` is None, with an error."""
         trial = str(len(self.started) - 1 - self.started[::-1].index(run))
-        self.frontier.on_trial_complete(trial, {"state": state} if state else None, error=state is None)
+        self.scheduler.on_trial_complete(trial, {"state": state} if state else None, error=state is None)
 
 
 @pytest.fixture
@@ -90,7 +90,7 @@ def tune(planned: Planning, two_cells: ExpandedTable) -> Tune:
 
 def test_evaluations_wait_for_their_subjects(tune: Tune) -> None:
     """Check that each run is suggested once, that evaluations wait for their encoder, and that the sweep ends."""
-    done = set(tune.frontier._finished)
+    done = set(tune.scheduler._finished)
     while tune.ask() != Searcher.FINISHED:
         for run in tune.started:
             subject = subject_key(run.spec)
@@ -103,7 +103,7 @@ def test_evaluations_wait_for_their_subjects(tune: Tune) -> None:
             tune.end(tune.started[-1], "done")
             done.add(tune.started[-1].key)
     assert len({run.key for run in tune.started}) == len(tune.started) == 5
-    assert (tune.frontier.failed, tune.frontier.skipped) == ([], [])
+    assert (tune.scheduler.failed, tune.scheduler.skipped) == ([], [])
 
 
 def test_ready_evaluations_do_not_wait_for_other_pretrainings(tune: Tune) -> None:
@@ -125,8 +125,8 @@ def test_evaluations_of_a_failed_run_are_skipped(tune: Tune) -> None:
     tune.end(evaluation, "done")
     tune.end(untrained, "done")
     assert tune.ask() == Searcher.FINISHED
-    assert tune.frontier.failed == [first]
-    assert [subject_key(run.spec) for run in tune.frontier.skipped] == [first.key]
+    assert tune.scheduler.failed == [first]
+    assert [subject_key(run.spec) for run in tune.scheduler.skipped] == [first.key]
 
 
 def test_evaluations_of_a_diverged_run_are_dropped(tune: Tune) -> None:
@@ -138,7 +138,7 @@ def test_evaluations_of_a_diverged_run_are_dropped(tune: Tune) -> None:
     tune.end(tune.ask(), "done")
     assert tune.ask() == Searcher.FINISHED
     assert len(tune.started) == 4
-    assert (tune.frontier.failed, tune.frontier.skipped) == ([], [])
+    assert (tune.scheduler.failed, tune.scheduler.skipped) == ([], [])
 
 
 @pytest.fixture
@@ -161,7 +161,7 @@ def test_a_choice_waits_for_all_its_candidates(tuned: Tune) -> None:
     assert set(choice.spec.needs) == {first.key, second.key}
     tuned.end(choice, "done")
     assert tuned.ask() == Searcher.FINISHED
-    assert (tuned.frontier.failed, tuned.frontier.skipped) == ([], [])
+    assert (tuned.scheduler.failed, tuned.scheduler.skipped) == ([], [])
 
 
 def test_runs_that_nothing_needs_any_more_are_named_once(tuned: Tune) -> None:
@@ -184,8 +184,8 @@ def test_a_choice_with_a_failed_candidate_is_skipped(tuned: Tune) -> None:
     tuned.end(first, None)
     tuned.end(second, "done")
     assert tuned.ask() == Searcher.FINISHED
-    assert tuned.frontier.failed == [first]
-    assert [run.kind for run in tuned.frontier.skipped] == ["choice"]
+    assert tuned.scheduler.failed == [first]
+    assert [run.kind for run in tuned.scheduler.skipped] == ["choice"]
 
 
 def test_candidates_of_a_diverged_subject_are_dropped(tuned: Tune) -> None:
@@ -193,7 +193,7 @@ def test_candidates_of_a_diverged_subject_are_dropped(tuned: Tune) -> None:
     tuned.end(tuned.ask(), "diverged")
     assert tuned.ask() == Searcher.FINISHED
     assert len(tuned.started) == 1
-    assert (tuned.frontier.failed, tuned.frontier.skipped) == ([], [])
+    assert (tuned.scheduler.failed, tuned.scheduler.skipped) == ([], [])
 
 
 def test_subjects_of_earlier_sweeps_count(
@@ -220,7 +220,7 @@ def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, w
     assert choice.kind == "choice"
     tune.end(choice, "done")
     assert tune.ask() == Searcher.FINISHED
-    assert tune.frontier.skipped == []
+    assert tune.scheduler.skipped == []
     write(cell.members[0].subject, "diverged")
     assert cell.members[0].subject_key not in _satisfied_dependencies(planned(cell))
 
@@ -240,7 +240,7 @@ def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.Mo
     assert subject_key(evaluation.spec) == theirs.key
     tune.end(evaluation, "done")
     assert tune.ask() == Searcher.FINISHED
-    assert tune.frontier.failed == []
+    assert tune.scheduler.failed == []
 
 
 @pytest.mark.parametrize("left", ["interrupted", "missing"])
@@ -277,7 +277,7 @@ def test_companions_form_one_trial(paired: Tune) -> None:
     assert left.key == told[1][0]
     paired.end(left, "done")
     assert paired.ask() == Searcher.FINISHED
-    assert paired.frontier.failed == []
+    assert paired.scheduler.failed == []
 
 
 def test_the_companion_of_a_failed_run_gets_its_own_trial(paired: Tune) -> None:
@@ -291,7 +291,7 @@ def test_the_companion_of_a_failed_run_gets_its_own_trial(paired: Tune) -> None:
     assert paired.answers[1]["companions"] == []
     paired.end(alone, None)
     assert paired.ask().key not in (leader.key, companion)
-    assert [run.key for run in paired.frontier.failed] == [leader.key, companion]
+    assert [run.key for run in paired.scheduler.failed] == [leader.key, companion]
 
 
 def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -312,7 +312,7 @@ def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, mon
     assert tune.ask() == first
     tune.end_attempt(first, "done")
     assert subject_key(tune.ask().spec) == first.key
-    assert (tune.frontier.failed, tune.tries.given_up) == ([], [])
+    assert (tune.scheduler.failed, tune.retries.given_up) == ([], [])
 
 
 @pytest.mark.parametrize("left", ["failed", "interrupted", "missing"])
@@ -327,8 +327,8 @@ def test_a_run_gets_all_its_attempts_and_no_more(tune: Tune, monkeypatch: pytest
     tune.end(first, None)
     tune.on_disk[first.key] = left
     assert tune.ask() != first
-    assert tune.frontier.failed == [first]
-    assert tune.tries.given_up == [first.key]
+    assert tune.scheduler.failed == [first]
+    assert tune.retries.given_up == [first.key]
 
 
 def test_a_run_that_failed_in_another_sweep_is_not_repeated(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -338,7 +338,7 @@ def test_a_run_that_failed_in_another_sweep_is_not_repeated(tune: Tune, monkeypa
     tune.end_attempt(theirs, scheduler.RUNNING_ELSEWHERE)
     tune.on_disk[theirs.key] = "failed"
     assert tune.ask() != theirs
-    assert tune.frontier.failed == [theirs]
+    assert tune.scheduler.failed == [theirs]
 
 
 def test_a_run_that_fits_on_no_node_waits_for_one(
@@ -350,20 +350,20 @@ def test_a_run_that_fits_on_no_node_waits_for_one(
     tune = Tune(plan, {key for key, subject in plan.subjects.items() if subject.kind == "random"})
     pair = ResourceDemand(workers=2, cpus=1, gpu=0.0)
     large = next(run for run in plan.missing if run.kind == "pretrain")
-    tune.frontier._demands[large.key] = pair
+    tune.scheduler._demands[large.key] = pair
     tune.on_disk = dict.fromkeys(tune.runs, "running")
-    tune.living = {"small": {"CPU": 1.0}}
+    tune.nodes = {"small": {"CPU": 1.0}}
     second = tune.ask()
     assert (second.kind, second == large) == ("pretrain", False), (
         "the second pretraining must start before the large one, which waits"
     )
-    tune.living = {"other": {"CPU": 1.0}}
+    tune.nodes = {"other": {"CPU": 1.0}}
     assert tune.ask() != large
-    tune.living = {}
+    tune.nodes = {}
     assert tune.ask() is None
     assert len([line for line in tune.said if "2 workers of 1 CPU each" in line]) == 1
     assert "Ray's nodes: 1 gone, 1 new, 1 living" in tune.said
-    tune.living = {"large": {"CPU": 2.0}}
+    tune.nodes = {"large": {"CPU": 2.0}}
     assert tune.ask() == large
     assert tune.answers[-1]["one_node"]
 
@@ -371,10 +371,10 @@ def test_a_run_that_fits_on_no_node_waits_for_one(
 def test_no_run_starts_after_a_requested_stop(tune: Tune) -> None:
     """Check that no run starts after a requested stop, and that stopped runs do not count as failed."""
     first, second = tune.ask(), tune.ask()
-    tune.frontier.close()
+    tune.scheduler.close()
     assert tune.ask() is None
     tune.end(first, scheduler.STOPPED)
     assert tune.ask() is None
     tune.end(second, "done")
     assert tune.ask() == Searcher.FINISHED
-    assert (tune.frontier.failed, tune.frontier.skipped) == ([], [])
+    assert (tune.scheduler.failed, tune.scheduler.skipped) == ([], [])
