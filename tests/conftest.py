@@ -32,9 +32,10 @@ from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.attempt import Attempt, begin_attempt
+from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import PREFIX, SqliteStore
+from harness.tracking.store import SQLITE_PREFIX
 from tests.support import copy_declarations, python_path
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
@@ -98,20 +99,20 @@ def _copied_databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 
     Commands that a test starts as processes are not affected, so they still create their own databases.
     """
-    empty, own = tmp_path_factory.mktemp("mlflow") / "empty.db", SqliteStore._mlflow
+    empty, own = tmp_path_factory.mktemp("mlflow") / "empty.db", LocalStore._mlflow
 
-    def copied(store: SqliteStore) -> Any:
-        if store._writer is None and not store._path.exists():
+    def copied(store: LocalStore) -> Any:
+        if store._opened is None and not store._path.exists():
             if not empty.exists():
                 from mlflow.tracking import MlflowClient  # noqa: PLC0415  # importing MLflow takes seconds
 
-                MlflowClient(f"{PREFIX}{empty}").search_experiments(max_results=1)
+                MlflowClient(f"{SQLITE_PREFIX}{empty}").search_experiments(max_results=1)
             store._path.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(empty, store._path)
         return own(store)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(SqliteStore, "_mlflow", copied)
+        patch.setattr(LocalStore, "_mlflow", copied)
         yield
 
 

@@ -20,9 +20,9 @@ from harness.commands.selection import expand_tables, parse_table_names
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.planning.site import read_site
+from harness.tracking.local_store import open_tracking_store
 from harness.tracking.results import LiveResults, Results
 from harness.tracking.results_file import ResultsFile
-from harness.tracking.sqlite_store import open_tracking_store
 
 
 def add_arguments(parser: ArgumentParser) -> None:

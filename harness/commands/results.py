@@ -9,9 +9,9 @@ from harness.commands.output import print_warning
 from harness.core.errors import ConfigError
 from harness.planning.plan import Plan
 from harness.planning.site import Site
+from harness.tracking.local_store import open_tracking_store
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import LiveResults, Results
-from harness.tracking.sqlite_store import open_tracking_store
 from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
 from harness.tracking.sync import sync_runs
 from harness.tracking.sync_cache import sync_cached

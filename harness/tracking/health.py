@@ -16,7 +16,7 @@ from mlflow.exceptions import MlflowException
 from mlflow.tracking import MlflowClient
 from mlflow.utils.credentials import get_default_host_creds
 from mlflow.utils.rest_utils import http_request
-from sqlalchemy import Connection, create_engine, inspect, text
+from sqlalchemy import Connection, create_engine, false, inspect, table
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import SQLAlchemyError
 
@@ -95,14 +95,14 @@ def _check_tables(connection: Connection, uri: str, where: str) -> CheckResult:
         said = uri if mask_secrets(uri) == uri else "$MLFLOW_TRACKING_URI"
         found = f"{where} has schema {theirs}, but our MLflow {mlflow.__version__} needs {ours}"
         return fail_result("mlflow", found, f'copy the database, then run `.venv/bin/mlflow db upgrade "{said}"`')
-    asked = text("SELECT experiment_id, lifecycle_stage FROM experiments WHERE name = :name")
-    row = connection.execute(asked, {"name": EXPERIMENT_NAME}).first()
-    found = f"{where} with the schema of MLflow {mlflow.__version__}, {_describe_experiment(row and row[0])}"
-    if row is not None and row[1] == "deleted":
-        return _deleted_experiment_result(found, row[0])
-    # this UPDATE changes no rows, but it fails if the user may not write to the database
-    connection.execute(text("UPDATE runs SET name = name WHERE 1 = 0"))
+    for name in tables:  # this deletes no rows, but it fails if the user may not write to the table
+        connection.execute(table(name).delete().where(false()))
     connection.rollback()
+    experiment = MlflowClient(uri).get_experiment_by_name(EXPERIMENT_NAME)
+    experiment_id = None if experiment is None else experiment.experiment_id
+    found = f"{where} with the schema of MLflow {mlflow.__version__}, {_describe_experiment(experiment_id)}"
+    if experiment is not None and experiment.lifecycle_stage == "deleted":
+        return _deleted_experiment_result(found, experiment_id)
     return ok_result("mlflow", found)
 
 

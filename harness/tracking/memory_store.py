@@ -23,6 +23,9 @@ class MemoryStore:
     def experiment(self) -> str:
         return "1"
 
+    def revision(self) -> str | None:
+        return None
+
     def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         return {key: self.runs[key] for key in keys if key in self.runs}
 

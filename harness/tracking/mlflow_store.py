@@ -72,8 +72,8 @@ class MlflowStore:
         self.uri = uri
         # where MLflow keeps files that users attach to runs; None lets the server choose
         self._artifacts: str | None = None
-        if uri.startswith("sqlite:///") and "?" not in uri:
-            folder = Path(uri.removeprefix("sqlite:///")).absolute().parent
+        if uri.startswith(store.SQLITE_PREFIX) and "?" not in uri:
+            folder = Path(uri.removeprefix(store.SQLITE_PREFIX)).absolute().parent
             folder.mkdir(parents=True, exist_ok=True)
             self._artifacts = str(folder / store.ARTIFACTS_FOLDER)
         self._client: Any = None
@@ -82,6 +82,9 @@ class MlflowStore:
     def experiment(self) -> str:
         with self._speaking():
             return self._experiment
+
+    def revision(self) -> str | None:
+        return None
 
     def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         """Find runs by their start times, because a search accepts only one key, but a range of times.

@@ -25,8 +25,7 @@ from harness.core.redaction import mask_secrets
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.results import Results
-from harness.tracking.sqlite_store import PREFIX
-from harness.tracking.store import TrackedRun
+from harness.tracking.store import SQLITE_PREFIX, TrackedRun
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
 _HEADER_FIELDS = ("form", "commit", "uri", "runs")
@@ -114,7 +113,7 @@ def _public_uri(uri: str) -> str:
 
     For a database file, return only the file's name, because the path may contain the name of the user.
     """
-    return f"{PREFIX}{Path(uri).name}" if uri.startswith(PREFIX) else mask_secrets(uri)
+    return f"{SQLITE_PREFIX}{Path(uri).name}" if uri.startswith(SQLITE_PREFIX) else mask_secrets(uri)
 
 
 def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 
 EXPERIMENT_NAME = "byol-tables"
+SQLITE_PREFIX = "sqlite:///"
 # the folder beside a local database for files that users attach to runs in MLflow
 ARTIFACTS_FOLDER = "artifacts"
 
@@ -47,6 +48,10 @@ class TrackingStore(Protocol):
 
     def experiment(self) -> str:
         """Return the id of the MLflow experiment that contains the runs, and create the experiment if necessary."""
+        ...
+
+    def revision(self) -> str | None:
+        """Return a text that changes with every write to the store; None if only a query could tell."""
         ...
 
     def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:

@@ -6,19 +6,34 @@ import gzip
 import json
 import zlib
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
 from harness.tracking.mlflow_tags import STARTED_TAG
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import PREFIX
 from harness.tracking.store import TrackedRun, TrackingStore
 from harness.tracking.sync import merge_labels, run_stamp, sync_runs
 
-# A server needs about 7 ms for each run that it returns. Its earlier answers are reused for at least this many runs.
+# MLflow needs milliseconds for each run that it returns, so its earlier answers are trusted from this many runs on.
 CACHED_FROM_RUNS = 1000
 CACHE_FILE = "mlflow-cache.json.gz"  # the file with these answers, beside the folder of all runs
+
+
+@dataclass(frozen=True)
+class _Cache:
+    """The finished runs as MLflow has last returned them.
+
+    Attributes:
+        revision: the revision of the store when the cache was written.
+        confirmed: the keys of the runs that were looked up at this revision.
+
+    """
+
+    runs: dict[str, TrackedRun] = field(default_factory=dict)
+    revision: str | None = None
+    confirmed: frozenset[str] = frozenset()
 
 
 def sync_cached(
@@ -30,25 +45,40 @@ def sync_cached(
     rebuild: bool = False,
     verify: bool = False,
 ) -> tuple[list[str], dict[str, TrackedRun]]:
-    """Do what `sync_runs` does, with a single query for thousands of unchanged runs.
+    """Do what `sync_runs` does, but reuse MLflow's earlier answers for runs that have not changed.
 
-    Return the keys of the runs that were sent, and all runs as MLflow has them now. Every run is looked up if `verify`
-    is set, or if that is cheap: for few runs, or in a local database.
+    Thousands of unchanged runs cost a single query. Fewer runs are looked up again, unless the store shows that nobody
+    has written to it since. With `verify`, every run is looked up.
+
+    Return the keys of the runs that were sent, and all runs as MLflow has them now.
     """
-    file, remote = runs.path.with_name(CACHE_FILE), not store.uri.startswith(PREFIX)
-    many = remote and len(keys) >= CACHED_FROM_RUNS
-    cached = _read_cache(file) if remote else {}
-    if cached and (rebuild or not _has_latest(store, cached)):
-        cached = {}
-        _write_cache(file, cached, warn)  # at once, because sending may be interrupted
-    reused = cached.keys() & keys if many and not verify else ()
-    found = {key: cached[key] for key in reused if _is_current(runs, cached[key], labels)}
-    sent = sync_runs(runs, store, [key for key in keys if key not in found], labels, warn, rebuild, found)
-    found |= store.find(began := runs.start_times(sent), began)
-    updated = cached | {key: run for key, run in found.items() if run.state in FINISHED_STATES}
-    if (many or cached) and updated != cached:
-        _write_cache(file, updated, warn)
-    return sent, found
+    file, many = runs.path.with_name(CACHE_FILE), len(keys) >= CACHED_FROM_RUNS
+    cache, revision = _read_cache(file), store.revision()
+    untouched = revision is not None and revision == cache.revision
+    if cache.runs and (rebuild or not (untouched or _has_latest(store, cache.runs))):
+        cache, untouched = _Cache(), False
+        _write_cache(file, cache, warn)  # at once, because sending may be interrupted
+    confirmed = cache.confirmed if untouched else frozenset()
+    trusted = frozenset() if verify else frozenset(cache.runs) if many else confirmed
+    reused = {key: cache.runs[key] for key in keys if key in trusted and _is_current(runs, cache.runs[key], labels)}
+
+    answers: dict[str, TrackedRun] = {}
+    sent = sync_runs(runs, store, [key for key in keys if key not in reused], labels, warn, rebuild, answers)
+    if sent:
+        # Sending has made a new revision. Confirming a few runs now saves the next report the import of MLflow.
+        revision, confirmed, reused = store.revision(), frozenset(), reused | answers
+        began = runs.start_times(sent if many or revision is None else [*reused, *sent])
+        answers = store.find(began, began)
+
+    current = reused | answers
+    finished = {key: run for key, run in current.items() if run.state in FINISHED_STATES}
+    if revision is not None:
+        confirmed |= finished.keys() & answers.keys()
+    updated = _Cache(cache.runs | finished, revision, confirmed)
+    if updated != cache and updated.runs and (many or cache.runs or revision):
+        # for a few runs, a cache that cannot be written costs only seconds, which is not worth a warning
+        _write_cache(file, updated, warn if many else lambda _: None)
+    return sent, current
 
 
 def _is_current(runs: RunsFolder, stored: TrackedRun, labels: Mapping[str, Mapping[str, str]]) -> bool:
@@ -71,18 +101,20 @@ def _has_latest(store: TrackingStore, cached: Mapping[str, TrackedRun]) -> bool:
     return found is not None and (found.run_id, found.stamp) == (latest.run_id, latest.stamp)
 
 
-def _read_cache(file: Path) -> dict[str, TrackedRun]:
-    """Return the cached runs, or none if the file is missing or fails gzip's checksum."""
+def _read_cache(file: Path) -> _Cache:
+    """Return the cache in a file, or an empty one if the file is missing or fails gzip's checksum."""
     try:
-        return {run["key"]: TrackedRun(**run) for run in json.loads(gzip.decompress(file.read_bytes()))}
+        content = json.loads(gzip.decompress(file.read_bytes()))
+        cached_runs = {run["key"]: TrackedRun(**run) for run in content["runs"]}
+        return _Cache(cached_runs, content["revision"], frozenset(content["confirmed"]))
     except (EOFError, LookupError, OSError, TypeError, ValueError, zlib.error):
-        return {}
+        return _Cache()
 
 
-def _write_cache(file: Path, cached: Mapping[str, TrackedRun], warn: Callable[[str], None]) -> None:
+def _write_cache(file: Path, cache: _Cache, warn: Callable[[str], None]) -> None:
+    cached_runs = [vars(run) for run in cache.runs.values()]
+    content = {"runs": cached_runs, "revision": cache.revision, "confirmed": sorted(cache.confirmed)}
     try:
-        write_atomically(
-            file, gzip.compress(json.dumps([vars(run) for run in cached.values()]).encode(), compresslevel=1)
-        )
+        write_atomically(file, gzip.compress(json.dumps(content).encode(), compresslevel=1))
     except OSError as error:
         warn(f"{file} cannot be written ({error.strerror}), so the next report asks MLflow for these runs again")

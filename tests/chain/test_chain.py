@@ -81,7 +81,7 @@ def test_one_command_makes_a_table(checkout: Checkout) -> None:
     assert second.returncode == 0, second.stdout + second.stderr[-2000:]
     assert "7 of 7 runs are finished; nothing is left to run" in second.stdout
     imported = {line.rpartition("|")[2].strip() for line in second.stderr.splitlines() if "|" in line}
-    assert "sqlite3" in imported, "the list of imports was not read"
+    assert "harness.tracking.local_store" in imported, "the list of imports was not read"
     assert not {"ray", "torch", "ffcv", "mlflow"} & imported, "a report must not import slow packages"
 
     explained = checkout.harness("explain", "table5b:byol", "--json")

@@ -11,12 +11,12 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.code_digest import code_digest
+from harness.tracking.local_store import LocalStore
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import write_results_file
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import SqliteStore
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 
@@ -32,7 +32,7 @@ def test_a_read_only_home_without_an_mlflow_database(
     access = os.access
     refused = (checkout.home, os.W_OK)
     monkeypatch.setattr(os, "access", lambda path, mode: (Path(path), mode) != refused and access(path, mode))
-    monkeypatch.setattr(SqliteStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
+    monkeypatch.setattr(LocalStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
     assert main(["report", "table5b", "--seeds", "1"]) == 0
     (line,) = capsys.readouterr().err.splitlines()
     rest = f"reporting from {checkout.home / 'runs'}, and `harness sync` updates MLflow later"

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from harness.cli import main
+from harness.tracking.local_store import open_tracking_store
 from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import open_tracking_store
 
 
 @pytest.mark.usefixtures("home_with_garbage")

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import open_tracking_store
 from harness.tracking.sync import sync_runs
 
 pytest.importorskip("mlflow")

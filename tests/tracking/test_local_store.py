@@ -1,10 +1,9 @@
-"""Check that reading MLflow's database directly with SQLite gives the same answers as MLflow."""
+"""Check the store in MLflow's local SQLite file: what it returns, its errors, and when it imports MLflow."""
 
 from __future__ import annotations
 
 import math
 import os
-import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable
@@ -12,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from harness.tracking.local_store import LocalStore, open_tracking_store
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import SCHEMA, SqliteStore, open_tracking_store
 from harness.tracking.store import TrackingError
-from harness.tracking.sync import sync_runs
+from harness.tracking.sync_cache import sync_cached
 
 pytest.importorskip("mlflow")
 from mlflow.tracking import MlflowClient
@@ -59,28 +58,10 @@ def uri(tmp_path_factory: pytest.TempPathFactory, record: Make) -> str:
 KEYS = [digit * 16 for digit in "abcdef9870"]
 
 
-def test_both_ways_of_reading_give_the_same_answers(uri: str) -> None:
-    """Check that reading the database directly gives the same runs and numbers as reading through MLflow."""
-    own, theirs = SqliteStore(uri).find(KEYS), MlflowStore(uri).find(KEYS)
-    assert own.keys() == theirs.keys() == {digit * 16 for digit in "abcde9"}
-    began = {"e" * 16: 1_000.0, "a" * 16: 7.0}
-    assert SqliteStore(uri).find(began, began) == MlflowStore(uri).find(began, began)
-    for key, stored in own.items():
-        assert repr(sorted(stored.results.items())) == repr(sorted(theirs[key].results.items())), (
-            "the numbers must be equal, also if they are NaN"
-        )
-        assert (stored.run_id, stored.state, stored.stamp) == (theirs[key].run_id, theirs[key].state, theirs[key].stamp)
-        assert (stored.flags, stored.labels, stored.experiment, stored.intact) == (
-            theirs[key].flags,
-            theirs[key].labels,
-            theirs[key].experiment,
-            theirs[key].intact,
-        )
-
-
 def test_corrected_and_repeated_runs_report_their_latest_results(uri: str) -> None:
     """Check that numbers are read exactly, and that only the latest results of corrected or repeated runs are read."""
-    found = SqliteStore(uri).find(KEYS)
+    found = LocalStore(uri).find(KEYS)
+    assert found.keys() == {digit * 16 for digit in "abcde9"}
     assert found["a" * 16].results == {"x": 0.1 + 0.2, "y": -1e300}
     assert found["a" * 16].flags == {"collapsed": True}
     assert repr(sorted(found["b" * 16].results.items())) == "[('down', -inf), ('none', nan), ('up', inf)]"
@@ -89,13 +70,16 @@ def test_corrected_and_repeated_runs_report_their_latest_results(uri: str) -> No
     assert found["e" * 16].results == {"x": 5_000.0}
     assert found["9" * 16].results["x"] == 3.0
     assert {key[0] for key, stored in found.items() if not stored.intact} == {"9"}
+    start_times = {"e" * 16: 1_000.0, "a" * 16: 7.0}
+    earlier = LocalStore(uri).find(start_times, start_times)
+    assert {key: run.results for key, run in earlier.items()} == {"e" * 16: {"x": 1_000.0}}
 
 
 def test_reading_creates_no_files(tmp_path: Path) -> None:
     """Check that reading before the first run creates neither database nor folder."""
     path = tmp_path / "home" / "mlflow.db"
     store = open_tracking_store(f"sqlite:///{path}")
-    assert isinstance(store, SqliteStore)
+    assert isinstance(store, LocalStore)
     assert store.find(KEYS) == {}
     assert not path.parent.exists()
 
@@ -109,22 +93,9 @@ def test_a_read_only_database_is_reported_at_once(
     database.parent.mkdir()
     database.touch()
     monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != locked)
-    monkeypatch.setattr(SqliteStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
+    monkeypatch.setattr(LocalStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
     with pytest.raises(TrackingError, match=f"^MLflow at sqlite:///{database} cannot be written$"):
-        SqliteStore(f"sqlite:///{database}").put(record("a" * 16), [], "1", {})
-
-
-def test_the_schema_is_that_of_the_installed_mlflow(uri: str) -> None:
-    """Check that SCHEMA is the schema of the installed MLflow; if not, compare both schemas before updating SCHEMA."""
-    with sqlite3.connect(uri.removeprefix("sqlite:///")) as database:
-        assert database.execute("SELECT version_num FROM alembic_version").fetchall() == [(SCHEMA,)]
-
-
-def test_another_schema_is_read_through_mlflow(uri: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a database with an unknown schema is read through MLflow."""
-    monkeypatch.setattr("harness.tracking.sqlite_store.SCHEMA", "another")
-    monkeypatch.setattr("harness.tracking.sqlite_store._read", lambda *_: pytest.fail("the database was read directly"))
-    assert SqliteStore(uri).find(KEYS).keys() == MlflowStore(uri).find(KEYS).keys()
+        LocalStore(f"sqlite:///{database}").put(record("a" * 16), [], "1", {})
 
 
 def test_a_damaged_database(tmp_path: Path) -> None:
@@ -132,30 +103,44 @@ def test_a_damaged_database(tmp_path: Path) -> None:
     (tmp_path / "mlflow.db").write_bytes(b"no database " * 100)
     uri = f"sqlite:///{tmp_path / 'mlflow.db'}"
     with pytest.raises(TrackingError, match=f"^MLflow at {uri} does not answer: file is not a database$"):
-        SqliteStore(uri).find(KEYS)
+        LocalStore(uri).find(KEYS)
 
 
-def test_other_addresses_are_read_through_mlflow() -> None:
-    """Check that all addresses other than plain SQLite files are read through MLflow."""
+def test_other_addresses_are_not_local() -> None:
+    """Check that all addresses other than plain SQLite files go straight to MLflow's client."""
     assert isinstance(open_tracking_store("http://127.0.0.1:1"), MlflowStore)
     assert isinstance(open_tracking_store("sqlite:///here.db?mode=ro"), MlflowStore)
 
 
-LOOK = """
+REPORT = """
 import sys
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sqlite_store import open_tracking_store
-from harness.tracking.sync import sync_runs
 from pathlib import Path
-runs = Runs(Path(sys.argv[1]))
-store = store_at(sys.argv[2])
-print(sync(runs, store, runs.keys()), len(store.find(runs.keys())), "mlflow" in sys.modules)
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.sync_cache import sync_cached
+runs = RunsFolder(Path(sys.argv[1]))
+sent, tracked = sync_cached(runs, open_tracking_store(sys.argv[2]), [*runs.keys(), "unstarted"], {}, print)
+print(sent, len(tracked), "mlflow" in sys.modules)
 """
 
 
-def test_reading_does_not_import_mlflow(uri: str, runs: RunsFolder, record: Make) -> None:
-    """Check that reading finished runs does not import MLflow, which takes seconds."""
-    runs.write(record("7" * 16))
-    sync_runs(runs, open_tracking_store(uri), ["7" * 16])
-    command = [sys.executable, "-c", LOOK, str(runs.path), uri]
-    assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "[] 1 False\n"
+def test_an_untouched_database_is_not_asked_again(tmp_path: Path, runs: RunsFolder, record: Make) -> None:
+    """Check that a repeated report does not import MLflow, which takes seconds, even after one run was added."""
+    store = open_tracking_store(f"sqlite:///{tmp_path / 'mlflow.db'}")
+    for key in KEYS[:2]:
+        runs.write(record(key))
+        assert sync_cached(runs, store, runs.keys(), {}, pytest.fail)[0] == [key]
+    command = [sys.executable, "-c", REPORT, str(runs.path), store.uri]
+    assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "[] 2 False\n"
+
+
+def test_a_run_deleted_in_mlflow_is_sent_again(tmp_path: Path, runs: RunsFolder, record: Make) -> None:
+    """Check that the cache hides no change to the database, even if a report on another run has seen it since."""
+    store, (older, newer) = open_tracking_store(f"sqlite:///{tmp_path / 'mlflow.db'}"), KEYS[:2]
+    for number, key in enumerate((older, newer)):
+        runs.write(record(key))
+        os.utime(runs.record_file(key), (number, number))
+    _, tracked = sync_cached(runs, store, [older, newer], {}, pytest.fail)
+    MlflowClient(store.uri).delete_run(tracked[older].run_id)
+    assert sync_cached(runs, store, [newer], {}, pytest.fail)[0] == []
+    assert sync_cached(runs, store, [older], {}, pytest.fail)[0] == [older]
