@@ -1,24 +1,7 @@
 """Create 10,000 finished runs, and measure how long reports on these runs take."""
 
 from __future__ import annotations
-from collections.abc import Iterator
-from contextlib import ExitStack
-from dataclasses import asdict
-from dataclasses import dataclass
-from harness.commands.planning import plan_all_tables
-from harness.config.expand import declared_cell_ids
-from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment_files import profile_names
-from harness.config.table_file import table_ids
-from harness.planning.site import read_site
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.specs.run_key import to_json_value
-from harness.tracking.local_store import open_tracking_store
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sync import sync_runs
-from pathlib import Path
+
 import argparse
 import hashlib
 import json
@@ -29,6 +12,23 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from harness.commands.planning import plan_all_tables
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expanded_table import ExpandedTable
+from harness.config.experiment_files import profile_names
+from harness.config.table_file import table_ids
+from harness.planning.site import read_site
+from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.specs.run_key import to_json_value
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.sync import sync_runs
 
 ROOT = Path(__file__).resolve().parents[1]
 CURVE = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rate")

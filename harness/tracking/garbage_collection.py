@@ -117,12 +117,9 @@ def _is_retired(record: Record | None) -> bool:
 
 
 def _retired_attempts(folder: Path) -> list[Path]:
-    """Return the folders of all retired attempts at a run, except the last attempt.
-
-    Earlier versions of the harness named the folders of retired attempts retired-1, retired-2, ...
-    """
+    """Return the folders of all retired attempts at a run, except the last attempt."""
     earlier = (path for path in folder.glob("attempt-*") if path != last_attempt_folder(folder))
-    return sorted([*folder.glob("retired-*"), *(path for path in earlier if _record_field(path, "state") == "retired")])
+    return sorted(path for path in earlier if _record_field(path, "state") == "retired")
 
 
 def _finished_once(folder: Path) -> bool:
@@ -130,7 +127,7 @@ def _finished_once(folder: Path) -> bool:
 
     If the record of the run is unreadable, return True, to be safe.
     """
-    attempts = (*folder.glob("retired-*"), *folder.glob("attempt-*"))
+    attempts = folder.glob("attempt-*")
     if (folder / "encoder.safetensors").exists() or any(_finished_once(attempt) for attempt in attempts):
         return True
     return bool(_record_field(folder, "results"))

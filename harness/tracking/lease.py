@@ -36,15 +36,14 @@ class LeaseOwner:
     Attributes:
         host: the name of the machine on which the process runs, for messages.
         began: the start time of the process, by which it differs from a later process with the same id.
-        space: identifies the machine or container in which the process id is valid; see `pid_namespace_id`. `space` is
-            missing in leases written by earlier versions.
+        space: identifies the machine or container in which the process id is valid; see `pid_namespace_id`.
 
     """
 
     host: str
     pid: int
     began: str
-    space: str = ""
+    space: str
 
     @classmethod
     def this_process(cls) -> LeaseOwner:
@@ -103,10 +102,8 @@ class Heartbeat:
 def read_lease(folder: Path) -> LeaseOwner | None:
     """Return the process that wrote the lease in a folder; None if there is no lease, or if it is unreadable."""
     try:
-        told = json.loads((folder / LEASE_FILE).read_text(encoding="utf-8"))
-        # leases written by earlier versions also have a field `token`, which is not needed
-        return LeaseOwner(**{name: value for name, value in told.items() if name != "token"})
-    except (OSError, ValueError, TypeError, AttributeError):
+        return LeaseOwner(**json.loads((folder / LEASE_FILE).read_text(encoding="utf-8")))
+    except (OSError, ValueError, TypeError):
         return None
 
 

@@ -25,7 +25,7 @@ def permission_message(path: Path) -> str:
 class CodeVersion:
     """The code that computed a run or a part of it: the commit of the checkout, and a digest of the code that was used.
 
-    `code`, the digest, is empty in the records of earlier versions.
+    `code`, the digest, is empty if it is unknown, as for an imported encoder.
     """
 
     commit: str

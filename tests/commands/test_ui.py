@@ -1,8 +1,17 @@
 """Test `harness ui`, which starts MLflow's web interface or prints the address of the site's MLflow server."""
 
 from __future__ import annotations
+
+import signal
+import socket
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.local_store import open_tracking_store
@@ -10,13 +19,7 @@ from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sync import sync_runs
-from pathlib import Path
 from tests.support.programs.ports import free_port
-import pytest
-import signal
-import socket
-import subprocess
-import sys
 
 
 @pytest.fixture(autouse=True)

@@ -220,8 +220,8 @@ def test_a_retired_run_starts_from_scratch(start: Callable[..., Attempt], runs: 
     second.release()
 
 
-def test_a_run_of_an_earlier_version_continues(start: Callable[..., Attempt], runs: RunsFolder, record: Make) -> None:
-    """Check that a run continues from the files that an earlier version has written directly to the run's folder."""
+def test_a_run_without_attempts_continues(start: Callable[..., Attempt], runs: RunsFolder, record: Make) -> None:
+    """Check that a run continues from files that lie directly in its folder, as in tests/golden/home."""
     runs.write(record(KEY, state="running", ended_unix_s=None))
     MetricLog(runs.attempt_folder(KEY) / "spool.jsonl").append(1, {"loss": 1.0})
     assert runs.attempt_folder(KEY) == runs.run_folder(KEY)

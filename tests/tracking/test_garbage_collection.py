@@ -128,13 +128,17 @@ def test_a_run_that_no_table_needs_is_listed_with_its_features(
 
 def test_which_files_are_deleted(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path) -> None:
     """Check that only retired attempts, old checkpoints, partial files and Ray's temporary files are deleted."""
+    retired = runs.run_folder(run_key(tiny[0])) / "attempt-1"
+    retired.mkdir(parents=True)
+    write(tiny[0], "retired", results={})
+    retired.with_name("attempt-2").mkdir()
     needed = write(tiny[0], "done")
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
         pass
     half = f".encoder.{pid_namespace_id()}.{ended.pid}"
     going = {
         runs.attempt_folder(needed.key) / half: "half-written by a process that was killed",
-        runs.attempt_folder(needed.key) / "retired-1": "retired",
+        retired: "retired",
         runs.attempt_folder(needed.key) / "checkpoints": "the run is done",
         tmp_path / "ray" / "sweep-1": "left by a sweep that was killed",
     }

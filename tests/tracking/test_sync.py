@@ -76,7 +76,7 @@ def test_a_run_keeps_the_name_of_its_first_table(runs: RunsFolder, record: Make)
 def test_a_new_label_does_not_send_the_curves_again(runs: RunsFolder, record: Make, label: tuple[str, str]) -> None:
     """Check that adding a tag to a stored run does not send the run's metrics again.
 
-    The same holds for naming a run that an earlier version has sent, which is still named by its key.
+    The same holds for naming a run that was sent without labels, which is still named by its key.
     """
 
     class Labelled(MemoryStore):
