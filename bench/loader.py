@@ -163,9 +163,9 @@ class LoaderProcess:
 
     def _reason(self) -> str:
         """Return the line of the traceback that names the exception, or the last line of the log."""
-        said = self._log.read_text(errors="replace").splitlines()
-        named = [line for line in said if line.partition(":")[0].endswith("Error")]
-        return (named or said or [f"exit code {self._process.returncode}"])[-1]
+        log_lines = self._log.read_text(errors="replace").splitlines()
+        error_lines = [line for line in log_lines if line.partition(":")[0].endswith("Error")]
+        return (error_lines or log_lines or [f"exit code {self._process.returncode}"])[-1]
 
 
 def busy_seconds() -> float:
@@ -219,10 +219,12 @@ def median_speeds(results: Rounds, cores: int) -> Medians:
     for name, modes in results.items():
         figures = medians[name] = {}
         for mode, rounds in modes.items():
-            quiet = [each for each in rounds if each["others"] < MAX_OTHER_LOAD * cores]
+            quiet = [measurement for measurement in rounds if measurement["others"] < MAX_OTHER_LOAD * cores]
             for clock, chosen in (("cpu", rounds), ("wall", quiet or rounds)):
                 if chosen:
-                    figures[f"{mode}_{clock}"] = median(each["images"] / each[clock] for each in chosen)
+                    figures[f"{mode}_{clock}"] = median(
+                        measurement["images"] / measurement[clock] for measurement in chosen
+                    )
             figures[f"{mode}_quiet"] = len(quiet)
     return medians
 
@@ -252,25 +254,27 @@ def speed_goals(medians: Medians, cores: int) -> list[SpeedGoal]:
 
 def format_table(title: str, rows: dict[str, LoaderDescription], medians: Medians, cores: int) -> list[str]:
     """Return the lines of a table; the columns `ours` show how many times as fast this project's loader is."""
-    own = medians[next(iter(rows))]
+    our_speeds = medians[next(iter(rows))]
     lines = ["", title, f"{'':25}{'one core':>10}{'ours':>8}{f'{cores} cores':>10}{'ours':>8}   work"]
     for name, row in rows.items():
-        its = medians[name]
-        one = format_speed(its.get("one_cpu"), own.get("one_cpu"), disturbed=False)
-        several = format_speed(
-            its.get("all_wall"), own.get("all_wall") if own["all_quiet"] else None, not its["all_quiet"]
+        speeds = medians[name]
+        one_core = format_speed(speeds.get("one_cpu"), our_speeds.get("one_cpu"), disturbed=False)
+        all_cores = format_speed(
+            speeds.get("all_wall"),
+            our_speeds.get("all_wall") if our_speeds["all_quiet"] else None,
+            not speeds["all_quiet"],
         )
-        lines.append(f"{row.title:25}{one}{several}   {row.work}")
+        lines.append(f"{row.title:25}{one_core}{all_cores}   {row.work}")
     return lines
 
 
-def format_speed(its: float | None, own: float | None, disturbed: bool) -> str:
+def format_speed(speed: float | None, our_speed: float | None, disturbed: bool) -> str:
     """Return the speed of a data loader as text, and how many times as fast our loader is.
 
     The ratio is left out if the measurement was disturbed.
     """
-    ratio = f"{own / its:.2f} x" if own and its and not disturbed else "-"
-    return f"{f'{its:.0f}' if its else '-':>9}{'~' if its and disturbed else ' '}{ratio:>8}"
+    ratio = f"{our_speed / speed:.2f} x" if our_speed and speed and not disturbed else "-"
+    return f"{f'{speed:.0f}' if speed else '-':>9}{'~' if speed and disturbed else ' '}{ratio:>8}"
 
 
 def describe_machine() -> dict[str, Any]:

@@ -152,7 +152,7 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
 
 def _cells_with_test_results(expansion: ExpandedTable, collected: Mapping[str, list[SeedResult]]) -> set[str]:
     """Return the cells whose test results the table shows."""
-    if not expansion.own:
+    if not expansion.is_sweep:
         return set(collected)
     (layout,) = read_layouts(parse_table_names([expansion.table]), [expansion]).values()
     arranged = build_table(layout, expansion, collected).layout

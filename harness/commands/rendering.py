@@ -95,7 +95,7 @@ def read_layouts(selection: TableSelection, expansions: Sequence[ExpandedTable])
     The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
     """
     in_figures = (table for figure in selection.figures for table in read_figure_layout(figure)[0].table_ids())
-    known, sweeps = table_ids(), {expansion.table: expansion for expansion in expansions if expansion.own}
+    known, sweeps = table_ids(), {expansion.table: expansion for expansion in expansions if expansion.is_sweep}
     return {
         table: build_sweep_layout(*read_sweep(sweep_file_path(table)), sweeps[table])
         if table in sweeps

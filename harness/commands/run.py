@@ -65,7 +65,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
         outcome = _execute_missing(ready, site)
         records = _read_records(ready, site)
         _print_problems(ready, site, outcome, records)
-        if any(expansion.own for expansion in expansions):
+        if any(expansion.is_sweep for expansion in expansions):
             # a search has stopped some trainings, and its table says which
             expansions = expand_tables(selection, profile, seeds)
             layouts = read_layouts(selection, expansions)

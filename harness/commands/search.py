@@ -245,8 +245,8 @@ def _affordable_trials(
 
 def _gpu_hours(expansion: ExpandedTable, profile: str) -> float:
     """Return the cost of all runs of a search; of a training that was stopped, only the cost of its updates so far."""
-    hours, stopped = 0.0, expansion.stopped
-    for run in plan_runs([replace(expansion, stopped={})], profile, read_site()).runs:
+    hours, stopped = 0.0, expansion.stopped_trainings
+    for run in plan_runs([replace(expansion, stopped_trainings={})], profile, read_site()).runs:
         trained = run.key if run.spec.pretrains else subject_key(run.spec)
         done = stopped.get(trained or "")
         share = 1.0 if done is None else done / run.spec.updates if run.spec.pretrains else 0.0

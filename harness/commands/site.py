@@ -30,6 +30,6 @@ def show_site(key: str | None) -> int:
         print_line(values[key])
         return 0
     for name, value in values.items():
-        by = settings_by_name[name].by if name in settings_by_name else "default"
+        by = settings_by_name[name].origin if name in settings_by_name else "default"
         print_line(f"{name:13} {mask_secrets(value) or '-'}  ({by})")
     return 0

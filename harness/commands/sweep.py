@@ -123,7 +123,7 @@ def _declare_from_options(options: SweepOptions) -> str | None:
     if options.write is None:
         return save_sweep(declared, document, options.profile)
     check_sweep(declared, document, options.profile)
-    write_user_file(options.write, declared.text().encode(), "name another file with --write")
+    write_user_file(options.write, declared.to_yaml().encode(), "name another file with --write")
     print_line(
         f"written: {display_path(options.write)}; `harness sweep {display_path(options.write)}` starts this sweep"
     )

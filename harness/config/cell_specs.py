@@ -27,6 +27,7 @@ from harness.specs.untrained import UntrainedEncoderSpec
 
 # the settings that can name a file in experiments/views
 _VIEW_SETTINGS = ("data.views", "data.view")
+# the values that an evaluation has until the seed and the key of its encoder are known
 _PLACEHOLDERS: dict[str, Any] = {"seed": 0, "subject": ""}
 
 # an evaluation that does not name its encoder yet, and the settings that the profile replaced
@@ -46,29 +47,30 @@ class ExpansionContext:
     profiles: Sequence[tuple[ProfileFile, YamlDocument]]
     # a cache of evaluations by name, for cells that change no setting of the evaluation
     evaluations: dict[str, _ScaledEvaluation] = field(default_factory=dict)
-    recipes: dict[str, LayeredConfig] = field(
-        default_factory=dict
-    )  # the content of each recipe, by the name of the recipe
+    recipes: dict[str, LayeredConfig] = field(default_factory=dict)  # a cache of recipes by name
 
-    def maps(self, section: str, name: str) -> dict[str, list[tuple[SettingConversion, str]]]:
+    def conversions_for(self, section: str, name: str) -> dict[str, list[tuple[SettingConversion, str]]]:
         """Return the profile's conversion rules for each setting of a recipe or evaluation, with their file and line.
 
         Conversion rules that apply only to the given recipe or evaluation come before general rules, and all rules of a
         profile before those of the profile that it extends.
         """
-        maps: dict[str, list[tuple[SettingConversion, str]]] = {}
+        conversions: dict[str, list[tuple[SettingConversion, str]]] = {}
         for profile, document in self.profiles:
-            for where, own in ((f"own.{name}", profile.own.get(name, {})), (section, profile.section(section))):
-                for key, how in own.items():
-                    maps.setdefault(key, []).append((how, document.where(f"{where}.{key}")))
-        return maps
+            for where, section_conversions in (
+                (f"own.{name}", profile.own.get(name, {})),
+                (section, profile.section(section)),
+            ):
+                for key, conversion in section_conversions.items():
+                    conversions.setdefault(key, []).append((conversion, document.where(f"{where}.{key}")))
+        return conversions
 
 
 def build_encoder_spec(
-    cell: DeclaredCell, source: ExpansionContext
+    cell: DeclaredCell, context: ExpansionContext
 ) -> tuple[PretrainSpec | UntrainedEncoderSpec, tuple[ReplacedSetting, ...]]:
     """Return the spec (with seed 0) of the encoder that a cell evaluates, and the settings replaced by the profile."""
-    paper, spec, tuned = _build_pretraining(cell, source)
+    paper, spec, tuned = _build_pretraining(cell, context)
     if not cell.untrained:
         return spec, _replaced_settings(paper, spec, tuned)
     theirs, ours = (
@@ -79,7 +81,7 @@ def build_encoder_spec(
 
 
 def _replaced_settings(
-    paper: object, here: object, tuned: Collection[str], of: str = ""
+    paper: object, here: object, tuned: Collection[str], prefix: str = ""
 ) -> tuple[ReplacedSetting, ...]:
     """List the settings in which the paper's run and ours differ; a setting that one of them lacks counts as None.
 
@@ -87,49 +89,56 @@ def _replaced_settings(
     """
     if paper == here:
         return ()
-    theirs, ours = (dict(flatten_settings(to_json_value(spec), of)) for spec in (paper, here))
-    names = dict.fromkeys(name for name in (*theirs, *ours) if name != f"{of}precision")
+    theirs, ours = (dict(flatten_settings(to_json_value(spec), prefix)) for spec in (paper, here))
+    names = dict.fromkeys(name for name in (*theirs, *ours) if name != f"{prefix}precision")
     pairs = ((name, theirs.get(name), ours.get(name)) for name in names)
     return tuple(
-        ReplacedSetting(name, one, other, name.removeprefix(of) in tuned) for name, one, other in pairs if one != other
+        ReplacedSetting(name, paper_value, our_value, name.removeprefix(prefix) in tuned)
+        for name, paper_value, our_value in pairs
+        if paper_value != our_value
     )
 
 
 def read_imported_encoder(cell: DeclaredCell) -> ImportedEncoderSpec:
     """Return the imported encoder that a file in experiments/imported describes."""
     assert cell.imported is not None, "the cell has no imported encoder"
-    layers = LayeredConfig(read_experiment_file("imported", cell.imported, cell.recipe_where), drop=("source",))
-    layers.add("kind", "imported")
-    return layers.build(ImportedEncoderSpec, lambda _spec: None)
+    config = LayeredConfig(read_experiment_file("imported", cell.imported, cell.recipe_where), drop=("source",))
+    config.add("kind", "imported")
+    return config.build(ImportedEncoderSpec, lambda _spec: None)
 
 
-def _build_pretraining(cell: DeclaredCell, source: ExpansionContext) -> tuple[PretrainSpec, PretrainSpec, set[str]]:
+def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[PretrainSpec, PretrainSpec, set[str]]:
     """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale.
 
     Also return the names of the settings that the profile converts by a special rule because of the cell's changes.
     """
-    if cell.recipe not in source.recipes:
+    if cell.recipe not in context.recipes:
         recipe = read_experiment_file("recipes", cell.recipe, cell.recipe_where)
-        source.recipes[cell.recipe] = with_defaults(
+        context.recipes[cell.recipe] = with_defaults(
             inline_pretraining_views(LayeredConfig(recipe, drop=("expected", "about"))), PretrainSpec
         )
     # this seed is only a placeholder, which the seeds of the table replace later
-    added = {"kind": "pretrain", "seed": 0}
+    placeholders = {"kind": "pretrain", "seed": 0}
 
-    def build(layers: LayeredConfig) -> PretrainSpec:
-        return with_derived_settings(layers, added).build(PretrainSpec, check_pretrain).canonical()
+    def build(config: LayeredConfig) -> PretrainSpec:
+        return with_derived_settings(config, placeholders).build(PretrainSpec, check_pretrain).canonical()
 
     return _apply_changes_and_profile(
-        source.recipes[cell.recipe], cell.changes, inline_pretraining_views, build, source, ("pretrain", cell.recipe)
+        context.recipes[cell.recipe],
+        cell.recipe_changes,
+        inline_pretraining_views,
+        build,
+        context,
+        ("pretrain", cell.recipe),
     )
 
 
 def _apply_changes_and_profile(
-    own: LayeredConfig,
+    unchanged: LayeredConfig,
     changes: Mapping[str, SettingChange],
-    with_settings: Callable[[LayeredConfig], LayeredConfig],
+    inline_views: Callable[[LayeredConfig], LayeredConfig],
     build: Callable[[LayeredConfig], S],
-    source: ExpansionContext,
+    context: ExpansionContext,
     section: tuple[str, str],
 ) -> tuple[S, S, set[str]]:
     """Apply a cell's changes and the profile to a recipe or an evaluation.
@@ -139,65 +148,68 @@ def _apply_changes_and_profile(
     is no spec at the paper's scale, and both specs are the same.
 
     Args:
-        own: the recipe or evaluation without the changes.
+        unchanged: the recipe or evaluation without the changes.
         changes: the new values of the cell.
-        with_settings: a function that replaces the name of a file in experiments/views by the settings in this file.
+        inline_views: a function that replaces the name of a file in experiments/views by the settings in this file.
         build: a function that checks all values and returns the spec.
-        source: the table and the profile.
+        context: the table and the profile.
         section: the kind of run and the name of the recipe or evaluation, for which the profile has rules.
 
     """
-    what, maps = "recipe" if section[0] == "pretrain" else "evaluation", source.maps(*section)
+    file_kind, conversions = "recipe" if section[0] == "pretrain" else "evaluation", context.conversions_for(*section)
 
-    def changed(layers: LayeredConfig, keys: Collection[str]) -> LayeredConfig:
+    def apply_changes(config: LayeredConfig, keys: Collection[str]) -> LayeredConfig:
         for key in (key for key in changes if key in keys):
-            layers.set(key, changes[key].value, changes[key].where)
-            layers = with_settings(layers) if key in _VIEW_SETTINGS else layers
-        return layers
+            config.set(key, changes[key].value, changes[key].where)
+            config = inline_views(config) if key in _VIEW_SETTINGS else config
+        return config
 
-    if source.table.values == "profile":
+    if context.table.values == "profile":
         # the files in experiments/views are at the paper's scale, so the profile must convert them
-        layers = changed(own.copy(), _VIEW_SETTINGS)
-        apply_profile(layers, own, maps, what)
-        spec = build(changed(layers, changes.keys() - {*_VIEW_SETTINGS}))
+        config = apply_changes(unchanged.copy(), _VIEW_SETTINGS)
+        apply_profile(config, unchanged, conversions, file_kind)
+        spec = build(apply_changes(config, changes.keys() - {*_VIEW_SETTINGS}))
         return spec, spec, set()
-    layers = changed(own.copy(), changes)
-    paper = build(layers)  # this also checks the paper's values, before the profile replaces some of them
-    tuned = apply_profile(layers, own, maps, what)
-    return paper, build(layers), tuned
+    config = apply_changes(unchanged.copy(), changes)
+    paper = build(config)  # this also checks the paper's values, before the profile replaces some of them
+    tuned = apply_profile(config, unchanged, conversions, file_kind)
+    return paper, build(config), tuned
 
 
-def build_evaluation(cell: DeclaredCell, source: ExpansionContext) -> _ScaledEvaluation:
+def build_evaluation(cell: DeclaredCell, context: ExpansionContext) -> _ScaledEvaluation:
     """Return the evaluation of a cell.
 
     If several cells use the same evaluation without changes, it is built only once.
     """
-    if cell.evaluation:
-        return _build_evaluation_uncached(cell, source)
-    if cell.evaluate not in source.evaluations:
-        source.evaluations[cell.evaluate] = _build_evaluation_uncached(cell, source)
-    return source.evaluations[cell.evaluate]
+    if cell.evaluation_changes:
+        return _build_evaluation_uncached(cell, context)
+    if cell.evaluation_name not in context.evaluations:
+        context.evaluations[cell.evaluation_name] = _build_evaluation_uncached(cell, context)
+    return context.evaluations[cell.evaluation_name]
 
 
-def _build_evaluation_uncached(cell: DeclaredCell, source: ExpansionContext) -> _ScaledEvaluation:
+def _build_evaluation_uncached(cell: DeclaredCell, context: ExpansionContext) -> _ScaledEvaluation:
     """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
-    own = LayeredConfig(read_experiment_file("evaluations", cell.evaluate, cell.evaluate_where), drop=("about",))
-    forms = EVALUATION_CONFIGS
-    kind = next((name for name in forms if own.has("kind") and name == own.get("kind")), None)
+    unchanged = LayeredConfig(
+        read_experiment_file("evaluations", cell.evaluation_name, cell.evaluation_where), drop=("about",)
+    )
+    kind = next((name for name in EVALUATION_CONFIGS if unchanged.has("kind") and name == unchanged.get("kind")), None)
     if kind is None:
         problem = (
-            unknown_name_message(own.get("kind"), forms, "kind of evaluation") if own.has("kind") else "is missing"
+            unknown_name_message(unchanged.get("kind"), EVALUATION_CONFIGS, "kind of evaluation")
+            if unchanged.has("kind")
+            else "is missing"
         )
-        raise ConfigError(f"{own.where('kind')}: kind: {problem}")
-    form = forms[kind]
-    names = {one.name for one in fields(form)}  # type: ignore[arg-type]  # a dataclass
-    added = {name: value for name, value in _PLACEHOLDERS.items() if name in names}
+        raise ConfigError(f"{unchanged.where('kind')}: kind: {problem}")
+    config_class = EVALUATION_CONFIGS[kind]
+    names = {setting.name for setting in fields(config_class)}  # type: ignore[arg-type]  # a dataclass
+    placeholders = {name: value for name, value in _PLACEHOLDERS.items() if name in names}
 
-    def build(layers: LayeredConfig) -> EvaluationConfig:
-        return with_derived_settings(layers, added).build(form, form.check).canonical()
+    def build(config: LayeredConfig) -> EvaluationConfig:
+        return with_derived_settings(config, placeholders).build(config_class, config_class.check).canonical()
 
-    own = with_defaults(own, form)
+    unchanged = with_defaults(unchanged, config_class)
     paper, scaled, tuned = _apply_changes_and_profile(
-        own, cell.evaluation, inline_evaluation_view, build, source, (kind, cell.evaluate)
+        unchanged, cell.evaluation_changes, inline_evaluation_view, build, context, (kind, cell.evaluation_name)
     )
     return scaled, _replaced_settings(paper, scaled, tuned, EVALUATION_PREFIX)

@@ -30,16 +30,16 @@ class SettingChange:
 class DeclaredCell:
     """A single cell of a table; a declaration with a grid of values yields one such cell for each combination.
 
-    `recipe_where` is the file and line that name the recipe.
+    `recipe_where` and `evaluation_where` are the file and line that name the recipe and the evaluation.
     """
 
     name: str
     recipe: str
     recipe_where: str
-    changes: dict[str, SettingChange]
-    evaluate: str
-    evaluate_where: str
-    evaluation: dict[str, SettingChange]
+    recipe_changes: dict[str, SettingChange]
+    evaluation_name: str
+    evaluation_where: str
+    evaluation_changes: dict[str, SettingChange]
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
@@ -52,50 +52,51 @@ def untrained_cell(table: TableFile, document: YamlDocument) -> DeclaredCell:
         UNTRAINED_CELL,
         table.recipe,
         document.where("recipe"),
-        changes=changes,
-        evaluate=table.evaluate,
-        evaluate_where=document.where("evaluate"),
-        evaluation=evaluation,
+        recipe_changes=changes,
+        evaluation_name=table.evaluate,
+        evaluation_where=document.where("evaluate"),
+        evaluation_changes=evaluation,
         untrained=True,
     )
 
 
-def list_cells(declared: TableFile, document: YamlDocument) -> Iterator[DeclaredCell]:
-    seen: dict[str, str] = {}
-    if not declared.cells:
+def list_cells(table: TableFile, document: YamlDocument) -> Iterator[DeclaredCell]:
+    """Yield the cells of a table in the order of its file, with a cell for each combination of values in a grid."""
+    first_use: dict[str, str] = {}
+    if not table.cells:
         raise document.error("cells", "must declare at least one cell")
-    common, common_evaluation = _split_changes(declared.set, "set", document)
-    for number, cell in enumerate(declared.cells):
+    common, common_evaluation = _split_changes(table.set, "set", document)
+    for number, entry in enumerate(table.cells):
         key = f"cells[{number}]"
         where = document.where(key)
-        recipe_where = document.where(f"{key}.recipe" if cell.recipe else "recipe")
-        changed = [*cell.set, *(name for name in cell.grid if not name.startswith(EVALUATION_PREFIX))]
-        if cell.seeds is not None and not 1 <= cell.seeds <= len(declared.seeds):
-            raise ConfigError(f"{where}: seeds: must be 1 to {len(declared.seeds)}, as in the table, not {cell.seeds}")
-        if (cell.untrained or cell.imported) and changed:
-            kind = "untrained" if cell.untrained else "imported"
+        recipe_where = document.where(f"{key}.recipe" if entry.recipe else "recipe")
+        changed = [*entry.set, *(name for name in entry.grid if not name.startswith(EVALUATION_PREFIX))]
+        if entry.seeds is not None and not 1 <= entry.seeds <= len(table.seeds):
+            raise ConfigError(f"{where}: seeds: must be 1 to {len(table.seeds)}, as in the table, not {entry.seeds}")
+        if (entry.untrained or entry.imported) and changed:
+            kind = "untrained" if entry.untrained else "imported"
             raise ConfigError(f"{where}: an {kind} encoder has no settings; name another recipe or imported encoder")
-        for name, combination in _expand_grid(cell, where):
+        for name, combination in _expand_grid(entry, where):
             if not _CELL_ID.fullmatch(name):
                 raise ConfigError(f"{where}: cell id '{name}' may contain only letters, digits and _ . + -")
-            if name in seen or name == UNTRAINED_CELL:
-                first = f"is already used at {seen[name]}" if name in seen else "is reserved"
+            if name in first_use or name == UNTRAINED_CELL:
+                first = f"is already used at {first_use[name]}" if name in first_use else "is reserved"
                 raise ConfigError(f"{where}: cell id '{name}' {first}; give each cell its own id")
-            seen[name] = where
+            first_use[name] = where
             varied, varied_evaluation = _split_changes(combination, f"{key}.grid", document)
-            changes = {k: SettingChange(v, document.where(f"{key}.set.{k}")) for k, v in cell.set.items()}
-            evaluation = {k: SettingChange(v, document.where(f"{key}.evaluate.{k}")) for k, v in cell.evaluate.items()}
+            changes = {k: SettingChange(v, document.where(f"{key}.set.{k}")) for k, v in entry.set.items()}
+            evaluation = {k: SettingChange(v, document.where(f"{key}.evaluate.{k}")) for k, v in entry.evaluate.items()}
             yield DeclaredCell(
                 name,
-                cell.recipe or declared.recipe,
+                entry.recipe or table.recipe,
                 recipe_where,
                 {**common, **changes, **varied},
-                cell.evaluation or declared.evaluate,
-                document.where(f"{key}.evaluation" if cell.evaluation else "evaluate"),
+                entry.evaluation or table.evaluate,
+                document.where(f"{key}.evaluation" if entry.evaluation else "evaluate"),
                 {**common_evaluation, **evaluation, **varied_evaluation},
-                cell.untrained,
-                cell.imported,
-                cell.seeds,
+                entry.untrained,
+                entry.imported,
+                entry.seeds,
             )
 
 
@@ -106,28 +107,28 @@ def _split_changes(
     changes: dict[str, SettingChange] = {}
     evaluation: dict[str, SettingChange] = {}
     for name, value in settings.items():
-        of = evaluation if name.startswith(EVALUATION_PREFIX) else changes
-        of[name.removeprefix(EVALUATION_PREFIX)] = SettingChange(value, document.where(f"{section}.{name}"))
+        destination = evaluation if name.startswith(EVALUATION_PREFIX) else changes
+        destination[name.removeprefix(EVALUATION_PREFIX)] = SettingChange(value, document.where(f"{section}.{name}"))
     return changes, evaluation
 
 
-def _expand_grid(cell: CellEntry, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _expand_grid(entry: CellEntry, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the cell id and the values for every combination of values in a grid.
 
     In a cell id, `{beta}` stands for the value of the setting whose dotted name ends in `beta`.
     """
-    declared = {"set": set(cell.set), "evaluate": {f"{EVALUATION_PREFIX}{key}" for key in cell.evaluate}}
-    for key, values in cell.grid.items():
+    fixed_keys = {"set": set(entry.set), "evaluate": {f"{EVALUATION_PREFIX}{key}" for key in entry.evaluate}}
+    for key, values in entry.grid.items():
         if not values:
             raise ConfigError(f"{where}: grid: {key}: has no values")
-        for section, keys in declared.items():
+        for section, keys in fixed_keys.items():
             if key in keys:
                 raise ConfigError(f"{where}: grid: {key}: is also in `{section}`")
-    for chosen in itertools.product(*cell.grid.values()):
-        combination = dict(zip(cell.grid, chosen, strict=True))
-        short = {key.rsplit(".", 1)[-1]: value for key, value in combination.items()}
+    for chosen in itertools.product(*entry.grid.values()):
+        combination = dict(zip(entry.grid, chosen, strict=True))
+        by_short_name = {key.rsplit(".", 1)[-1]: value for key, value in combination.items()}
         try:
-            name = cell.id.format(**short)
+            name = entry.id.format(**by_short_name)
         except (AttributeError, KeyError, IndexError, ValueError) as error:
-            raise ConfigError(f"{where}: id '{cell.id}' refers to {error}, which is not in its grid") from None
+            raise ConfigError(f"{where}: id '{entry.id}' refers to {error}, which is not in its grid") from None
         yield name, combination

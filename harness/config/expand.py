@@ -20,8 +20,6 @@ from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.run_key import run_key
 
 NO_EVALUATION = "none"
-
-
 MAX_SEEDS = 1000  # the most seeds of a table that can be requested; more can only be a typing mistake
 
 
@@ -40,7 +38,9 @@ def expand_table(
 
     """
     expansion = expand_table_file(*read_table_or_sweep(table), profile, seeds, cell, also)
-    return replace(expansion, stopped=read_stopped_trainings(table, profile)) if expansion.own else expansion
+    if not expansion.is_sweep:
+        return expansion
+    return replace(expansion, stopped_trainings=read_stopped_trainings(table, profile))
 
 
 def expand_table_file(
@@ -52,25 +52,37 @@ def expand_table_file(
     also: Collection[int] = (),
 ) -> ExpandedTable:
     """Return all runs of a table whose declaration has been read; the other arguments are those of `expand_table`."""
-    source = ExpansionContext(table, document, read_profile_chain(profile))
-    chosen = tuple(dict.fromkeys((*_select_seeds(source.table, seeds), *sorted(also))))
-    cells = list(list_cells(source.table, source.document))
+    context = ExpansionContext(table, document, read_profile_chain(profile))
+    selected_seeds = tuple(dict.fromkeys((*_select_seeds(context.table, seeds), *sorted(also))))
+    cells = list(list_cells(context.table, context.document))
     if cell is not None:
-        known = [one.name for one in cells]
-        if cell not in known:
-            raise ConfigError(f"table {table.table}: {unknown_name_message(cell, known, 'cell')}")
-        cells = [cells[known.index(cell)]]
-    members = [member for one in cells for member in _expand_cell(one, chosen, source)]
-    names = [one.name for one in cells]
-    trained = not any(one.untrained for one in cells) and not all(one.imported for one in cells)
-    if cell is None and source.profiles[0][0].untrained and trained:
-        untrained = list(_expand_cell(untrained_cell(source.table, source.document), chosen, source))
+        cell_ids = [declared_cell.name for declared_cell in cells]
+        if cell not in cell_ids:
+            raise ConfigError(f"table {table.table}: {unknown_name_message(cell, cell_ids, 'cell')}")
+        cells = [cells[cell_ids.index(cell)]]
+    members = [member for declared_cell in cells for member in _expand_cell(declared_cell, selected_seeds, context)]
+    names = [declared_cell.name for declared_cell in cells]
+    needs_baseline = not any(declared_cell.untrained for declared_cell in cells) and not all(
+        declared_cell.imported for declared_cell in cells
+    )
+    if cell is None and context.profiles[0][0].untrained and needs_baseline:
+        untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
         if untrained[0].evaluation.baseline:
             names, members = [*names, UNTRAINED_CELL], members + untrained
-    declared = max(one.seeds or len(source.table.seeds) for one in cells)
-    own, file = isinstance(document, SweepDocument), source.profiles[0][0]
-    note = file.notes.get(table.table, "")
-    return ExpandedTable(table.table, profile, chosen, tuple(names), tuple(members), declared, own, file.tuned_on, note)
+    seeds_declared = max(declared_cell.seeds or len(context.table.seeds) for declared_cell in cells)
+    is_sweep, profile_file = isinstance(document, SweepDocument), context.profiles[0][0]
+    note = profile_file.notes.get(table.table, "")
+    return ExpandedTable(
+        table.table,
+        profile,
+        selected_seeds,
+        tuple(names),
+        tuple(members),
+        seeds_declared,
+        is_sweep,
+        profile_file.tuned_on,
+        note,
+    )
 
 
 def declared_cell_ids(table: str) -> tuple[str, ...]:
@@ -78,57 +90,60 @@ def declared_cell_ids(table: str) -> tuple[str, ...]:
     return tuple(cell.name for cell in list_cells(*read_table_or_sweep(table)))
 
 
-def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], source: ExpansionContext) -> Iterator[CellReplicate]:
+def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionContext) -> Iterator[CellReplicate]:
     """Yield the runs of a cell for each seed.
 
     An imported encoder has no seed, so the seeds apply to its evaluations.
     """
-    first, replaced = (read_imported_encoder(cell), ()) if cell.imported else build_encoder_spec(cell, source)
-    evaluation, of_it = (None, ()) if cell.evaluate == NO_EVALUATION else build_evaluation(cell, source)
-    of_evaluation = source.table.seeds_of == "evaluation"
-    if of_evaluation and not hasattr(evaluation, "seed"):
-        problem = f"cell '{cell.name}': evaluation '{cell.evaluate}' has no seed, but the table's seeds_of requires one"
-        raise ConfigError(f"{cell.evaluate_where}: {problem}; leave out seeds_of, or name another evaluation")
+    encoder, replaced = (read_imported_encoder(cell), ()) if cell.imported else build_encoder_spec(cell, context)
+    evaluation, replaced_in_evaluation = (
+        (None, ()) if cell.evaluation_name == NO_EVALUATION else build_evaluation(cell, context)
+    )
+    seeds_vary_evaluation = context.table.seeds_of == "evaluation"
+    if seeds_vary_evaluation and not hasattr(evaluation, "seed"):
+        problem = f"evaluation '{cell.evaluation_name}' has no seed, but the table's seeds_of requires one"
+        remedy = "leave out seeds_of, or name another evaluation"
+        raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
     for seed in seeds[: cell.seeds]:
-        subject = first.seeded(0 if of_evaluation else seed)
+        subject = encoder.seeded(0 if seeds_vary_evaluation else seed)
         key = run_key(subject)
-        own: RunSpec
+        final_run: RunSpec
         candidates: tuple[RunSpec, ...] = ()
         if evaluation is None:
-            own = _training_as_evaluation(subject, cell)
+            final_run = _training_as_evaluation(subject, cell)
         else:
-            own, candidates = evaluation.of(key, seed if of_evaluation or cell.imported else 0)
+            final_run, candidates = evaluation.of(key, seed if seeds_vary_evaluation or cell.imported else 0)
         yield CellReplicate(
-            table=source.table.table,
+            table=context.table.table,
             cell=cell.name,
             seed=seed,
             subject=subject,
             subject_key=key,
-            evaluation=own,
-            evaluation_key=run_key(own),
-            declared=evaluation,
-            replaced=(*replaced, *of_it),
+            evaluation=final_run,
+            evaluation_key=run_key(final_run),
+            evaluation_config=evaluation,
+            replaced=(*replaced, *replaced_in_evaluation),
             candidates=candidates,
         )
 
 
 def _training_as_evaluation(subject: EncoderSpec, cell: DeclaredCell) -> RunSpec:
     """Return the training run of a cell with `evaluation: none`; raise ConfigError if the cell needs an evaluation."""
-    if not isinstance(subject, RunSpec) or cell.evaluation:
-        problem = "has no settings" if cell.evaluation else "requires a trained encoder; name an evaluation"
-        raise ConfigError(f"{cell.evaluate_where}: cell '{cell.name}': evaluation '{NO_EVALUATION}' {problem}")
+    if not isinstance(subject, RunSpec) or cell.evaluation_changes:
+        problem = "has no settings" if cell.evaluation_changes else "requires a trained encoder; name an evaluation"
+        raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': evaluation '{NO_EVALUATION}' {problem}")
     return subject
 
 
-def _select_seeds(declared: TableFile, seeds: int | None) -> tuple[int, ...]:
+def _select_seeds(table: TableFile, seeds: int | None) -> tuple[int, ...]:
     """Return the seeds that a table declares, or as many seeds as the user has requested.
 
     If the user requests more seeds than the table declares, the further seeds are the numbers after the largest
     declared seed.
     """
     if seeds is None:
-        return declared.seeds
+        return table.seeds
     if not 1 <= seeds <= MAX_SEEDS:
         raise ConfigError(f"SEEDS={seeds}: must be 1 to {MAX_SEEDS}")
-    beyond = range(max(declared.seeds) + 1, max(declared.seeds) + 1 + seeds - len(declared.seeds))
-    return (*declared.seeds, *beyond)[:seeds]
+    further_seeds = range(max(table.seeds) + 1, max(table.seeds) + 1 + seeds - len(table.seeds))
+    return (*table.seeds, *further_seeds)[:seeds]

@@ -1,4 +1,4 @@
-"""Describe the runs that `expand` derives from a table and its cells."""
+"""Describe the runs that `expand_table` derives from a table and its cells."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class CellReplicate:
     Attributes:
         seed: the seed of the encoder, or the seed of the evaluation in a table with `seeds_of: evaluation`.
         evaluation: the evaluation, or the training itself if the cell only shows metrics of the training.
-        declared: the evaluation as declared, without the key of its encoder; None if there is only a training.
+        evaluation_config: the evaluation without the key of its encoder; None if there is only a training.
         replaced: the settings of encoder and evaluation that the profile changed.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
 
@@ -47,7 +47,7 @@ class CellReplicate:
     subject_key: str
     evaluation: RunSpec
     evaluation_key: str
-    declared: EvaluationConfig | None
+    evaluation_config: EvaluationConfig | None
     replaced: tuple[ReplacedSetting, ...]
     candidates: tuple[RunSpec, ...] = ()
 
@@ -64,7 +64,7 @@ class CellReplicate:
     @property
     def settings(self) -> dict[str, Any]:
         """Return all settings of the encoder and of its evaluation, by dotted name."""
-        of_evaluation = flatten_settings(to_json_value(self.declared) or {}, EVALUATION_PREFIX)
+        of_evaluation = flatten_settings(to_json_value(self.evaluation_config) or {}, EVALUATION_PREFIX)
         return {**dict(flatten_settings(to_json_value(self.subject))), **dict(of_evaluation)}
 
     @property
@@ -93,10 +93,10 @@ class ExpandedTable:
         cells: the ids of the cells in the order of the table's file. The cell `untrained`, which a profile can add, is
             last.
         seeds_declared: the largest number of seeds that any cell declares.
-        own: whether this is a sweep of the user, and not a table of the papers.
+        is_sweep: whether this is a sweep of the user, and not a table of the papers.
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
         note: what the profile says about this table; usually nothing.
-        stopped: the keys of trainings that a search has stopped early, with their numbers of updates.
+        stopped_trainings: the keys of trainings that a search has stopped early, with their numbers of updates.
 
     """
 
@@ -106,15 +106,15 @@ class ExpandedTable:
     cells: tuple[str, ...]
     members: tuple[CellReplicate, ...]
     seeds_declared: int
-    own: bool = False
+    is_sweep: bool = False
     tuned_on: tuple[str, ...] | None = None
     note: str = ""
-    stopped: Mapping[str, int] = field(default_factory=dict)
+    stopped_trainings: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def name(self) -> str:
         """Return the name by which commands address the table, such as `table5b`, or the name of the sweep."""
-        return self.table if self.own else f"table{self.table}"
+        return self.table if self.is_sweep else f"table{self.table}"
 
     def runs(self) -> dict[str, RunSpec]:
         """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
@@ -125,7 +125,7 @@ class ExpandedTable:
         Imported and untrained encoders are not included, because nothing is executed for them. Trainings that a search
         has stopped early are not needed either, nor are their evaluations.
         """
-        needed = (member for member in self.members if member.subject_key not in self.stopped)
+        needed = (member for member in self.members if member.subject_key not in self.stopped_trainings)
         specs = {key: spec for member in needed for key, spec in member.specs.items()}
         runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
         return dict(sorted(runs, key=lambda run: not run[1].pretrains))
@@ -134,16 +134,20 @@ class ExpandedTable:
         return {member.subject_key: member.subject for member in self.members}
 
 
-def describe_training(trained: Sequence[PretrainSpec], members: Sequence[CellReplicate]) -> str:
+def describe_training(pretrainings: Sequence[PretrainSpec], members: Sequence[CellReplicate]) -> str:
     """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
-    epochs = sorted({subject.schedule.epochs for subject in trained})
+    epochs = sorted({subject.schedule.epochs for subject in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
-    datasets = dict.fromkeys(subject.data.dataset for subject in trained)
-    others = dict.fromkeys(
-        one.evaluation.data.dataset for one in members if one.evaluation.data.dataset not in datasets
+    datasets = dict.fromkeys(subject.data.dataset for subject in pretrainings)
+    evaluation_datasets = dict.fromkeys(
+        member.evaluation.data.dataset for member in members if member.evaluation.data.dataset not in datasets
     )
-    on = f"{span} epochs on {' and '.join(datasets)}"
-    return f"{on}, evaluated on {_abbreviate_names(list(others))}" if others else on
+    description = f"{span} epochs on {' and '.join(datasets)}"
+    return (
+        f"{description}, evaluated on {_abbreviate_names(list(evaluation_datasets))}"
+        if evaluation_datasets
+        else description
+    )
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -36,9 +36,8 @@ def read_experiment_file(kind: FileKind, name: str, where: str | None = None) ->
     folder = folder_for_kind(kind)
     path = folder / f"{name}.yaml"
     if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
-        raise ConfigError(
-            f"{where or display_path(folder)}: {unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])}"
-        )
+        problem = unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])
+        raise ConfigError(f"{where or display_path(folder)}: {problem}")
     return read_yaml(path)
 
 

@@ -58,35 +58,35 @@ class _MethodFileError(ValueError):
         self.line = getattr(node, "lineno", 1)
 
 
-def read_method_settings(path: Path, shown: str) -> dict[str, Any]:
+def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     """Return the settings of a pretraining that follow from a method's file, by dotted name.
 
-    `shown` is the name of the file in error messages. Raises ConfigError, with the line, if the file is no method.
+    `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """
     try:
         source = read_bounded(path, MAX_METHOD_BYTES)
         tree = ast.parse(source)
-        function, needs = _find_method(tree)
-        _check_imports(tree, function, needs)
-        settings = dict(_read_parameters(function, needs))
-        _check_ranges(function, needs, settings)
+        function, declared = _find_method(tree)
+        _check_imports(tree, function, declared)
+        settings = dict(_read_parameters(function, declared))
+        _check_ranges(function, declared, settings)
     except OSError as error:
-        raise ConfigError(f"{shown}: cannot be read ({error.strerror})") from None
+        raise ConfigError(f"{display_name}: cannot be read ({error.strerror})") from None
     except _MethodFileError as error:
-        raise ConfigError(f"{shown}:{error.line}: {error}") from None
+        raise ConfigError(f"{display_name}:{error.line}: {error}") from None
     except SyntaxError as error:
-        raise ConfigError(f"{shown}:{error.lineno or 1}: is not valid Python: {error.msg}") from None
+        raise ConfigError(f"{display_name}:{error.lineno or 1}: is not valid Python: {error.msg}") from None
     except (ValueError, RecursionError) as error:  # the file is too large, is not text, or nests too deeply
-        raise ConfigError(f"{shown}: {error}") from None
+        raise ConfigError(f"{display_name}: {error}") from None
     sha256 = hashlib.sha256(source).hexdigest()
     METHOD_SOURCES[sha256] = source
-    ranges = {"bounds": needs.bounds or {}, "loss_range": needs.loss_range}
+    ranges = {"bounds": declared.bounds or {}, "loss_range": declared.loss_range}
     return {
         "objective.name": "own",
         "objective.method": {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256, **ranges},
         METHOD_SETTINGS_KEY: settings,
-        "objective.predictor": needs.predictor,
-        "objective.target": needs.target,
+        "objective.predictor": declared.predictor,
+        "objective.target": declared.target,
         # the settings of the built-in losses get the values that have no effect
         "objective.beta": 0.0,
         "objective.temperature": None,
@@ -114,28 +114,29 @@ def check_required_packages(source: bytes, path: Path) -> None:
     tree, pinned = ast.parse(source), set()
     for pin in _find_method(tree)[1].requires:
         name, _, version = pin.partition("==")
-        found = next(iter(metadata.distributions(name=name)), None)
+        installed = next(iter(metadata.distributions(name=name)), None)
         # as for pip, 0.26.0 also stands for builds such as 0.26.0+cpu
-        if found is None or version not in (found.version, found.version.partition("+")[0]):
-            there = f"version {found.version} is" if found else "it is not"
-            raise ConfigError(f"{path}: requires {pin}, but {there} installed", f"`pip install {pin}` installs it")
-        pinned.add(found.name)
+        if installed is None or version not in (installed.version, installed.version.partition("+")[0]):
+            state = f"version {installed.version} is" if installed else "it is not"
+            raise ConfigError(f"{path}: requires {pin}, but {state} installed", f"`pip install {pin}` installs it")
+        pinned.add(installed.name)
     packages = metadata.packages_distributions() if pinned else {}
     for node, name in _other_imports(tree):
         if pinned.isdisjoint(packages.get(name.partition(".")[0], ())):
             raise ConfigError(f"{path}:{node.lineno}: imports {name}; {_IMPORT_RULE}")
 
 
-def _check_imports(tree: ast.Module, function: ast.FunctionDef, needs: _DecoratorArguments) -> None:
+def _check_imports(tree: ast.Module, function: ast.FunctionDef, declared: _DecoratorArguments) -> None:
     """Check that the file names all code of the method, because the run's key contains only the hash of this file.
 
-    Only an installed package says which modules it has. `check_required_packages` checks this, so that reports need none.
+    Only an installed package says which modules it has. `check_required_packages` checks this, so that reports need
+    no such package.
     """
-    for pin in needs.requires:
+    for pin in declared.requires:
         if not _PIN.fullmatch(pin):
             raise _MethodFileError(function, f"requires: '{pin}' must name one version, such as einops==0.8.0")
     for node, name in _other_imports(tree):
-        if not needs.requires or name.partition(".")[0] in ("", "harness"):
+        if not declared.requires or name.partition(".")[0] in ("", "harness"):
             raise _MethodFileError(node, f"imports {name}; {_IMPORT_RULE}")
 
 
@@ -143,7 +144,7 @@ def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
     """Yield each import of something other than torch, the standard library and harness.methods."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
-            names = [one.name for one in node.names]
+            names = [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             names = ["." * node.level + (node.module or "")]
         else:
@@ -155,47 +156,50 @@ def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
 
 def _find_method(tree: ast.Module) -> tuple[ast.FunctionDef, _DecoratorArguments]:
     """Return the function with the decorator `@method(...)`, and the arguments of the decorator."""
-    found = [
+    decorated = [
         (function, call)
         for function in tree.body
         if isinstance(function, ast.FunctionDef)
         for call in function.decorator_list
         if isinstance(call, ast.Call) and isinstance(call.func, ast.Name) and call.func.id == "method"
     ]
-    if len(found) != 1:
-        problem = f"has {len(found)} functions with the decorator @method(predictor=..., target=...), but needs one"
+    if len(decorated) != 1:
+        problem = f"has {len(decorated)} functions with the decorator @method(predictor=..., target=...), but needs one"
         raise _MethodFileError(tree, problem)
-    function, call = found[0]
+    function, call = decorated[0]
     if call.args:
         raise _MethodFileError(call, "@method takes its arguments by name: predictor=..., target=...")
     return function, _convert_literal(
-        _DecoratorArguments, {str(one.arg): _literal(one.value) for one in call.keywords}, call, ""
+        _DecoratorArguments, {str(argument.arg): _literal(argument.value) for argument in call.keywords}, call, ""
     )
 
 
-def _read_parameters(function: ast.FunctionDef, needs: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
+def _read_parameters(function: ast.FunctionDef, declared: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
     """Yield the name and default of each parameter that is a setting; the first parameters are the tensors."""
-    told = function.args
-    placed = [*told.posonlyargs, *told.args]
-    tensors = len(placed) - len(told.defaults)
-    if tensors != needs.tensors or None in told.kw_defaults or told.vararg or told.kwarg:
-        problem = f"{function.name} must have {needs.tensors} parameters without default for the views"
+    signature = function.args
+    positional = [*signature.posonlyargs, *signature.args]
+    tensors = len(positional) - len(signature.defaults)
+    if tensors != declared.tensors or None in signature.kw_defaults or signature.vararg or signature.kwarg:
+        problem = f"{function.name} must have {declared.tensors} parameters without default for the views"
         raise _MethodFileError(function, f"{problem}, followed only by settings with defaults")
-    defaults = [one for one in (*told.defaults, *told.kw_defaults) if one is not None]
-    for parameter, default in zip([*placed[tensors:], *told.kwonlyargs], defaults, strict=True):
+    defaults = [node for node in (*signature.defaults, *signature.kw_defaults) if node is not None]
+    for parameter, default in zip([*positional[tensors:], *signature.kwonlyargs], defaults, strict=True):
         kind = parameter.annotation.id if isinstance(parameter.annotation, ast.Name) else ""
         if kind not in _TYPES:
             raise _MethodFileError(parameter, f"{parameter.arg} needs one of the types {', '.join(_TYPES)}")
         yield parameter.arg, _convert_literal(_TYPES[kind], _literal(default), parameter, parameter.arg)
 
 
-def _check_ranges(function: ast.FunctionDef, needs: _DecoratorArguments, settings: dict[str, Any]) -> None:
+def _check_ranges(function: ast.FunctionDef, declared: _DecoratorArguments, settings: dict[str, Any]) -> None:
     """Check that no range is empty, and that only settings which are numbers have bounds."""
-    numbers, bounds = [name for name, default in settings.items() if type(default) in (int, float)], needs.bounds or {}
+    numbers, bounds = (
+        [name for name, default in settings.items() if type(default) in (int, float)],
+        declared.bounds or {},
+    )
     for name in bounds:
         if name not in numbers:
             raise _MethodFileError(function, f"bounds: {unknown_name_message(name, numbers, 'numeric setting')}")
-    for allowed in (needs.loss_range, *bounds.values()):
+    for allowed in (declared.loss_range, *bounds.values()):
         low, high = range_limits(allowed)
         if low > high or math.inf in allowed or -math.inf in allowed:
             raise _MethodFileError(function, f"{allowed} must be (lowest, highest), with None for no limit")

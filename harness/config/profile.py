@@ -74,8 +74,8 @@ class ProfileFile:
 
     def section(self, kind: str) -> dict[str, SettingConversion]:
         """Return how the profile converts the settings of a kind of run, by dotted key."""
-        maps: dict[str, SettingConversion] = getattr(self, kind)
-        return maps
+        conversions: dict[str, SettingConversion] = getattr(self, kind)
+        return conversions
 
 
 def read_profile(name: str) -> tuple[ProfileFile, YamlDocument]:
@@ -91,20 +91,20 @@ def read_profile_chain(name: str) -> tuple[tuple[ProfileFile, YamlDocument], ...
 
 def _parse_profile(document: YamlDocument) -> ProfileFile:
     kinds = ("pretrain", *EVALUATION_CONFIGS)
-    parsed = document_to_dataclass(_profile_class(kinds), document)
-    sections = {kind: parsed.section(kind) for kind in kinds}
-    for own, maps in parsed.own.items():
-        if own not in (known := [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]):
-            raise document.error(f"own.{own}", unknown_name_message(own, known, "recipe or evaluation"))
-        sections[f"own.{own}"] = maps
-    for section, maps in sections.items():
-        for key, how in maps.items():
-            ways = [one.name for one in fields(how) if one.name not in ("floor", "when")]
-            told = [way for way in ways if getattr(how, way) is not None]
-            if len(told) != 1 or (how.floor is not None and told != ["factor"]):
+    profile = document_to_dataclass(_profile_class(kinds), document)
+    sections = {kind: profile.section(kind) for kind in kinds}
+    for file_name, conversions in profile.own.items():
+        if file_name not in (known := [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]):
+            raise document.error(f"own.{file_name}", unknown_name_message(file_name, known, "recipe or evaluation"))
+        sections[f"own.{file_name}"] = conversions
+    for section, conversions in sections.items():
+        for key, conversion in conversions.items():
+            options = [option.name for option in fields(conversion) if option.name not in ("floor", "when")]
+            chosen = [name for name in options if getattr(conversion, name) is not None]
+            if len(chosen) != 1 or (conversion.floor is not None and chosen != ["factor"]):
                 problem = "give exactly one of value, table, relative, factor and complement; floor requires factor"
                 raise document.error(f"{section}.{key}", problem)
-    return parsed
+    return profile
 
 
 @cache
@@ -115,62 +115,67 @@ def _profile_class(kinds: tuple[str, ...]) -> type[ProfileFile]:
 
 
 def apply_profile(
-    layers: LayeredConfig, own: LayeredConfig, maps: Mapping[str, Sequence[tuple[SettingConversion, str]]], kind: str
+    config: LayeredConfig,
+    unchanged: LayeredConfig,
+    conversions: Mapping[str, Sequence[tuple[SettingConversion, str]]],
+    kind: str,
 ) -> set[str]:
-    """Convert each value in `layers` to the profile's scale, by the first conversion that applies to the cell.
+    """Convert each value in `config` to the profile's scale, by the first conversion that applies to the cell.
 
     Return the keys of the settings whose conversion would not apply without the cell's changes.
 
     Args:
-        layers: the recipe or evaluation with the changes of a cell; its values are replaced by the converted ones.
-        own: the recipe or evaluation without the changes of the cell.
-        maps: the conversions of each key, each with its file and line.
+        config: the recipe or evaluation with the changes of a cell; its values are replaced by the converted ones.
+        unchanged: the recipe or evaluation without the changes of the cell.
+        conversions: the conversions of each key, each with its file and line.
         kind: `recipe` or `evaluation`, for use in error messages.
 
     """
-    cell = layers.copy()  # the conditions in `when` are compared with the paper's values, which this copy keeps
+    at_paper_scale = (
+        config.copy()
+    )  # the conditions in `when` are compared with the paper's values, which this copy keeps
     tuned = set()
-    for key, ways in maps.items():
-        for how, where in ways:
-            for needed in (key, *how.when):
-                if not (layers.has(needed) and own.has(needed)):
+    for key, rules in conversions.items():
+        for conversion, where in rules:
+            for needed in (key, *conversion.when):
+                if not (config.has(needed) and unchanged.has(needed)):
                     raise ConfigError(f"{where}: {needed}: the {kind} has no such key")
-        if (way := next((way for way in ways if _applies(way[0], cell)), None)) is None:
+        if (rule := next((rule for rule in rules if _applies(rule[0], at_paper_scale)), None)) is None:
             continue
-        how, where = way
-        if not _applies(how, own):
+        conversion, where = rule
+        if not _applies(conversion, unchanged):
             tuned.add(key)
-        value = layers.get(key)
+        value = config.get(key)
         if key == "data.dataset" and value in DATASETS and DATASETS[value].own:
             continue  # profiles replace the paper's datasets, but not a dataset of the user
-        if value is not None or how.value is not None:
-            layers.set(key, _convert_value(value, own.get(key), how, f"{where}: {key}"), where)
+        if value is not None or conversion.value is not None:
+            config.set(key, _convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)
     return tuned
 
 
-def _applies(how: SettingConversion, values: LayeredConfig) -> bool:
-    return all(values.get(name) == wanted for name, wanted in how.when.items())
+def _applies(conversion: SettingConversion, values: LayeredConfig) -> bool:
+    return all(values.get(name) == wanted for name, wanted in conversion.when.items())
 
 
-def _convert_value(value: Any, baseline: Any, how: SettingConversion, where: str) -> Any:
+def _convert_value(value: Any, baseline: Any, conversion: SettingConversion, where: str) -> Any:
     """Convert a cell's value to the profile's scale; `baseline` is the recipe's value without the cell's changes."""
-    if how.value is not None:
-        return how.value
+    if conversion.value is not None:
+        return conversion.value
     if isinstance(value, list):
-        return [_convert_value(item, None, how, where) for item in value]
-    if how.table is not None:
-        if not isinstance(value, Hashable) or value not in how.table:
+        return [_convert_value(item, None, conversion, where) for item in value]
+    if conversion.table is not None:
+        if not isinstance(value, Hashable) or value not in conversion.table:
             raise ConfigError(f"{where}: `table` has no entry for {value!r}")
-        return how.table[value]
+        return conversion.table[value]
     if not isinstance(value, int | float):
         raise ConfigError(f"{where}: {value!r} is not a number; use value or table")
-    if how.relative is not None:
+    if conversion.relative is not None:
         if value and not baseline:
             raise ConfigError(f"{where}: relative requires a recipe value that is not {baseline!r}")
         # if the recipe's value is 0, the cell's value is 0 too, and stays 0
-        return how.relative * float(value) / float(baseline or 1)
-    if how.factor is not None:
-        scaled = value * how.factor
-        return max(round(scaled), how.floor) if how.floor is not None else scaled
-    assert how.complement is not None, "read_profile rejects conversions that say nothing about the new value"
-    return round(1 - (1 - value) * how.complement, 12)
+        return conversion.relative * float(value) / float(baseline or 1)
+    if conversion.factor is not None:
+        scaled = value * conversion.factor
+        return max(round(scaled), conversion.floor) if conversion.floor is not None else scaled
+    assert conversion.complement is not None, "_parse_profile rejects conversions that say nothing about the new value"
+    return round(1 - (1 - value) * conversion.complement, 12)

@@ -25,15 +25,16 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
     subjects: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
-    def twin(member: CellReplicate) -> CellReplicate:
+    def shorten(member: CellReplicate) -> CellReplicate:
         subject = subjects.setdefault(_rehearsal_signature(member.subject), member.subject.shortened())
         key = run_key(subject)
         evaluation, candidates = member.evaluation.shortened(), member.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
         if member.evaluation_key != member.subject_key:
-            form = f"{subject.kind} {subject.architecture} {_rehearsal_signature(member.evaluation)} {list(map(_rehearsal_signature, candidates[:1]))}"
+            signatures = [_rehearsal_signature(run) for run in (member.evaluation, *candidates[:1])]
+            signature = f"{subject.kind} {subject.architecture} {signatures}"
             short = _short_evaluation(member.evaluation, member.candidates, key)
-            evaluation, candidates = evaluations.setdefault(form, short)
+            evaluation, candidates = evaluations.setdefault(signature, short)
         return replace(
             member,
             subject=subject,
@@ -44,17 +45,17 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
             replaced=_REHEARSAL_NOTE,
         )
 
-    return [replace(one, members=tuple(map(twin, one.members))) for one in expansions]
+    return [replace(expansion, members=tuple(map(shorten, expansion.members))) for expansion in expansions]
 
 
-def map_short_to_full_keys(short: Sequence[ExpandedTable], real: Sequence[ExpandedTable]) -> dict[str, str]:
+def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[ExpandedTable]) -> dict[str, str]:
     """Map the key of each short run to the key of one of the full runs that it replaces."""
-    found: dict[str, str] = {}
-    for one, other in zip(short, real, strict=True):
-        for quick, long in zip(one.members, other.members, strict=True):
-            candidates = dict.fromkeys(quick.keys[1:-1], long.keys[min(1, len(long.keys) - 1)])
-            found |= {quick.keys[0]: long.keys[0], **candidates, quick.keys[-1]: long.keys[-1]}
-    return found
+    full_keys: dict[str, str] = {}
+    for short_table, full_table in zip(short, full, strict=True):
+        for short_runs, full_runs in zip(short_table.members, full_table.members, strict=True):
+            candidates = dict.fromkeys(short_runs.keys[1:-1], full_runs.keys[min(1, len(full_runs.keys) - 1)])
+            full_keys |= {short_runs.keys[0]: full_runs.keys[0], **candidates, short_runs.keys[-1]: full_runs.keys[-1]}
+    return full_keys
 
 
 def _rehearsal_signature(spec: Spec) -> str:
@@ -63,19 +64,14 @@ def _rehearsal_signature(spec: Spec) -> str:
     The text contains the settings of the run, except its length, its seed and the keys of other runs. Of a
     floating-point setting, the text says only whether its value is 0.
     """
-    told = flatten_settings(to_json_value(spec))
-    return json.dumps(
-        [
-            (name, _reduce_floats(value))
-            for name, value in told
-            if name.split(".")[-1] not in _LENGTH_SETTINGS + _IDENTITY_SETTINGS
-        ]
-    )
+    settings = flatten_settings(to_json_value(spec))
+    ignored = _LENGTH_SETTINGS + _IDENTITY_SETTINGS
+    return json.dumps([(name, _reduce_floats(value)) for name, value in settings if name.split(".")[-1] not in ignored])
 
 
 def _reduce_floats(value: Any) -> Any:
     if isinstance(value, list):
-        return [_reduce_floats(one) for one in value]
+        return [_reduce_floats(item) for item in value]
     return value != 0 if isinstance(value, float) else value
 
 
@@ -88,5 +84,5 @@ def _short_evaluation(
     """
     short = replace_settings(evaluation.shortened(), subject=subject)
     ends = dict.fromkeys((candidates[0], candidates[-1])) if candidates else ()
-    tried = tuple(replace_settings(one.shortened(), subject=subject) for one in ends)
-    return (replace_settings(short, candidates=tuple(map(run_key, tried))) if tried else short), tried
+    kept = tuple(replace_settings(run.shortened(), subject=subject) for run in ends)
+    return (replace_settings(short, candidates=tuple(map(run_key, kept))) if kept else short), kept

@@ -55,46 +55,49 @@ class SearchConfig:
 class SearchRange:
     """A range from which the values of a setting are drawn.
 
-    form: `log` if all ratios are equally likely, `linear` if all differences are; `int` is `linear` for whole numbers.
-    complement: whether the number that is drawn is subtracted from 1, as for a decay rate close to 1.
+    Attributes:
+        distribution: `log` if all ratios are equally likely, `linear` if all differences are; `int` is `linear` for
+            whole numbers.
+        complement: whether the number that is drawn is subtracted from 1, as for a decay rate close to 1.
+
     """
 
-    form: str
+    distribution: str
     low: float
     high: float
     complement: bool = False
 
-    def value(self, drawn: float) -> float | int:
+    def to_setting_value(self, drawn: float) -> float | int:
         """Return the value of the setting for a drawn number, which is rounded to three digits."""
         return round(1 - round_to_three_digits(drawn), 12) if self.complement else round_to_three_digits(drawn)
 
-    def drawn(self, value: float) -> float:
+    def to_drawn_number(self, value: float) -> float:
         """Return the number that was drawn for a value of the setting, inside the range despite rounding."""
         return min(max(1 - value if self.complement else value, self.low), self.high)
 
 
 def parse_search_space(over: Mapping[str, Any]) -> dict[str, SearchRange | list[Any]]:
     """Return the range or the list of values of each setting; raise ConfigError if there is nothing to choose."""
-    found = {setting: _parse_dimension(setting, told) for setting, told in over.items()}
-    if not found:
+    dimensions = {setting: _parse_dimension(setting, values) for setting, values in over.items()}
+    if not dimensions:
         raise ConfigError("a search needs at least one range", "add --over optimizer.base_lr=log:0.05:1")
-    return found
+    return dimensions
 
 
-def _parse_dimension(setting: str, told: Any) -> SearchRange | list[Any]:
-    if isinstance(told, list) and len(told) > 1:
-        return told
-    read = _RANGE.fullmatch(told) if isinstance(told, str) else None
-    if read is not None:
-        low, high = float(read[3]), float(read[4])
-        if low < high and (low > 0 or read[2] != "log"):
-            return SearchRange(read[2], low, high, complement=read[1] is not None)
-    typed = ",".join(map(str, told)) if isinstance(told, list) else told
+def _parse_dimension(setting: str, values: Any) -> SearchRange | list[Any]:
+    if isinstance(values, list) and len(values) > 1:
+        return values
+    match = _RANGE.fullmatch(values) if isinstance(values, str) else None
+    if match is not None:
+        low, high = float(match[3]), float(match[4])
+        if low < high and (low > 0 or match[2] != "log"):
+            return SearchRange(match[2], low, high, complement=match[1] is not None)
+    typed = ",".join(map(str, values)) if isinstance(values, list) else values
     forms = "log:0.05:1, linear:0:0.5, int:2:8 or 1-log:0.001:0.1, or several values separated by commas"
     raise ConfigError(f"--over {setting}={typed}: must be a range with the lower end first, such as {forms}")
 
 
 def round_to_three_digits(value: float) -> float | int:
     """Round a value to three digits, so that tables show the value that is used; whole numbers become integers."""
-    found = float(f"{value:.3g}")
-    return int(found) if found.is_integer() else found
+    rounded = float(f"{value:.3g}")
+    return int(rounded) if rounded.is_integer() else rounded

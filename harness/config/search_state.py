@@ -34,11 +34,11 @@ def read_elapsed_hours(name: str, profile: str) -> float:
     return _read_search_state(elapsed_hours_path(name, profile), float)
 
 
-def _read_search_state(path: Path, form: type[T]) -> T:
+def _read_search_state(path: Path, value_type: type[T]) -> T:
     try:
-        return from_dict(form, json.loads(path.read_bytes()))
+        return from_dict(value_type, json.loads(path.read_bytes()))
     except FileNotFoundError:
-        return form()
+        return value_type()
     except ValueError as error:
         raise ConfigError(
             f"{display_path(path)} is damaged ({error}); delete it, and the search writes it again"

@@ -53,42 +53,44 @@ class SiteSetting:
 
     key: str
     text: str
-    by: str
+    origin: str
 
     def error(self, problem: str) -> ConfigError:
-        variable = self.by == SITE_VARIABLES[self.key]
-        return ConfigError(f"{self.by}={self.text}: {problem}" if variable else f"{self.by}: {self.key}: {problem}")
+        variable = self.origin == SITE_VARIABLES[self.key]
+        return ConfigError(
+            f"{self.origin}={self.text}: {problem}" if variable else f"{self.origin}: {self.key}: {problem}"
+        )
 
 
 def read_site_settings() -> dict[str, SiteSetting]:
     """Return all settings that were made, by name; environment variables override the file that HARNESS_SITE names."""
-    named = os.environ.get("HARNESS_SITE")
-    values = _read_site_file(_site_file_path(named)) if named else {}
+    site = os.environ.get("HARNESS_SITE")
+    values = _read_site_file(_site_file_path(site)) if site else {}
     for key, variable in SITE_VARIABLES.items():
         if text := os.environ.get(variable):  # `make` passes an empty text for each variable that is not set
             values[key] = SiteSetting(key, text, variable)
     return values
 
 
-def _site_file_path(named: str) -> Path:
+def _site_file_path(site: str) -> Path:
     """Return the file that HARNESS_SITE names, either by its path or as the name of a site in cluster/sites."""
-    if "/" in named or named.endswith(".yaml"):
-        path = Path(named)
+    if "/" in site or site.endswith(".yaml"):
+        path = Path(site)
         if not path.is_file():
-            raise ConfigError(f"HARNESS_SITE={named}: there is no such file")
+            raise ConfigError(f"HARNESS_SITE={site}: there is no such file")
         return path.resolve()
     folder = project_root() / "cluster" / "sites"
-    path = folder / f"{named}.yaml"
+    path = folder / f"{site}.yaml"
     if not path.is_file():
-        known = sorted(one.stem for one in folder.glob("*.yaml"))
-        raise ConfigError(f"HARNESS_SITE={named}: {display_path(folder)}: {unknown_name_message(named, known, 'site')}")
+        known = sorted(file.stem for file in folder.glob("*.yaml"))
+        raise ConfigError(f"HARNESS_SITE={site}: {display_path(folder)}: {unknown_name_message(site, known, 'site')}")
     return path
 
 
 def _read_site_file(path: Path) -> dict[str, SiteSetting]:
     document = read_yaml(path)
-    read = vars(document_to_dataclass(SiteFile, document))
-    return {key: _check_setting(document, key, value) for key, value in read.items() if value is not None}
+    values = vars(document_to_dataclass(SiteFile, document))
+    return {key: _check_setting(document, key, value) for key, value in values.items() if value is not None}
 
 
 def _check_setting(document: YamlDocument, key: str, value: Any) -> SiteSetting:
@@ -107,8 +109,8 @@ def _substitute_variables(document: YamlDocument, key: str, text: str) -> str:
     if "$" in _VARIABLE_REFERENCE.sub("", text):
         raise document.error(key, "a $ must start a variable in braces, such as ${USER}")
 
-    def value(found: re.Match[str]) -> str:
-        name = found[1]
+    def value(match: re.Match[str]) -> str:
+        name = match[1]
         if not os.environ.get(name):
             raise document.error(key, f"{name} is not set in the environment")
         return os.environ[name]
@@ -145,9 +147,9 @@ def resolve_folder(setting: SiteSetting | None) -> Path | None:
         return None
     folder = Path(setting.text).resolve()
     # folders that do not exist are created later
-    there = next(one for one in (folder, *folder.parents) if os.path.exists(one))
-    if not there.is_dir():
-        raise setting.error(f"{'' if there == folder else f'{there} '}is a file; name a folder")
-    if not os.access(there, os.X_OK):
-        raise setting.error(f"{there} cannot be opened by this user; name another folder")
+    existing = next(path for path in (folder, *folder.parents) if os.path.exists(path))
+    if not existing.is_dir():
+        raise setting.error(f"{'' if existing == folder else f'{existing} '}is a file; name a folder")
+    if not os.access(existing, os.X_OK):
+        raise setting.error(f"{existing} cannot be opened by this user; name another folder")
     return folder

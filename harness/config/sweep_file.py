@@ -79,29 +79,33 @@ class SweepFile:
     test: Literal["chosen", "all"] = "chosen"
     search: SearchConfig | None = None
 
-    def text(self) -> str:
+    def to_yaml(self) -> str:
         """Return the content of the YAML file that declares this sweep; settings with default values are left out."""
         defaults = asdict(SweepFile(sweep=""))
-        told = {key: value for key, value in asdict(self).items() if value != defaults[key]}
-        return yaml.safe_dump(told, sort_keys=False, default_flow_style=None, width=120, allow_unicode=True)
+        non_default = {key: value for key, value in asdict(self).items() if value != defaults[key]}
+        return yaml.safe_dump(non_default, sort_keys=False, default_flow_style=None, width=120, allow_unicode=True)
 
 
 @dataclass(frozen=True)
 class SweepDocument(YamlDocument):
     """The document of a sweep, which also finds the lines that set the values of the sweep's cells.
 
-    `typed` means that the sweep was typed as a command; error messages then name an option instead of a line.
+    With `from_command_line`, error messages name an option instead of a line.
     """
 
-    typed: bool = False
+    from_command_line: bool = False
 
     def where(self, key: str) -> str:
         setting = _SECTION.sub("", key)
         places = [key, *(f"{section}.{setting}" for section in ("search.over", "grid", "paired", "set"))]
         places += ["beside"] if _RECIPE_OF_CELL.fullmatch(key) else []
         places += ["data"] if setting.endswith("data.dataset") else ["encoders"] if key == "recipe" else []
-        place = next((one for one in places if one in self.lines), key)
-        return SWEEP_OPTIONS.get(place.partition(".")[0], "harness sweep") if self.typed else super().where(place)
+        place = next((candidate for candidate in places if candidate in self.lines), key)
+        return (
+            SWEEP_OPTIONS.get(place.partition(".")[0], "harness sweep")
+            if self.from_command_line
+            else super().where(place)
+        )
 
 
 def sweep_names() -> list[str]:
@@ -121,8 +125,10 @@ def sweep_file_path(name: str) -> Path:
 
 def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDocument]:
     """Read the declaration of a sweep from a file, or from the text `typed`, which the command line has composed."""
-    read = read_yaml(path, typed)
-    document = SweepDocument(read.path, read.data, read.lines, typed=typed is not None)
+    plain_document = read_yaml(path, typed)
+    document = SweepDocument(
+        plain_document.path, plain_document.data, plain_document.lines, from_command_line=typed is not None
+    )
     sweep = document_to_dataclass(SweepFile, document)
     if not _NAME.fullmatch(sweep.sweep) or sweep.sweep in (*table_ids(), "tables", "figures", "sweeps"):
         problem = "is the name of a table, or contains something other than letters, digits and _ . + -"
@@ -139,16 +145,16 @@ def write_sweep(sweep: SweepFile, methods: Iterable[Path]) -> None:
     folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
     for path in methods:
         write_user_file(folder / path.name, path.read_bytes(), remedy)
-    write_user_file(folder / SWEEP_FILE_NAME, sweep.text().encode(), remedy)
+    write_user_file(folder / SWEEP_FILE_NAME, sweep.to_yaml().encode(), remedy)
 
 
 def method_files(sweep: SweepFile, document: YamlDocument) -> list[Path]:
     """Return the paths of the files of a sweep's own methods; raise ConfigError if two files have the same name."""
-    named = [*filter(None, [sweep.method]), *filter(is_method_file, sweep.beside)]
-    found = {Path(name).name: document.path.parent / name for name in named}
-    if len(found) < len(named):
+    names = [*filter(None, [sweep.method]), *filter(is_method_file, sweep.beside)]
+    paths = {Path(name).name: document.path.parent / name for name in names}
+    if len(paths) < len(names):
         raise document.error("beside", "names two files with the same name, or a file twice; rename one of them")
-    return list(found.values())
+    return list(paths.values())
 
 
 def is_method_file(name: str) -> bool:

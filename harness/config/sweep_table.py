@@ -75,7 +75,7 @@ def varied_settings(sweep: SweepFile) -> dict[str, str]:
     """Return the settings in which the cells of a sweep differ, each with the shortest name that is unambiguous."""
     settings = (*sweep.grid, *sweep.paired)
     ends = Counter(setting.rpartition(".")[2] for setting in settings)
-    return {one: end if ends[end := one.rpartition(".")[2]] == 1 else one for one in settings}
+    return {name: end if ends[end := name.rpartition(".")[2]] == 1 else name for name in settings}
 
 
 def method_title(sweep: SweepFile) -> str:
@@ -103,8 +103,10 @@ def sweep_combinations(sweep: SweepFile, document: YamlDocument) -> Iterator[dic
         raise document.error(f"paired.{setting}", "is also in grid; name it once")
     for setting in sweep.set.keys() & {*sweep.grid, *sweep.paired}:
         raise document.error(f"set.{setting}", "also has several values; name it once")
-    grid = {setting: _parse_values(told, document, f"grid.{setting}") for setting, told in sweep.grid.items()}
-    paired = {setting: _parse_values(told, document, f"paired.{setting}") for setting, told in sweep.paired.items()}
+    grid = {setting: _parse_values(declared, document, f"grid.{setting}") for setting, declared in sweep.grid.items()}
+    paired = {
+        setting: _parse_values(declared, document, f"paired.{setting}") for setting, declared in sweep.paired.items()
+    }
     lengths = {setting: len(values) for setting, values in paired.items()}
     if len(set(lengths.values())) > 1:
         counts = ", ".join(f"{count} of {setting}" for setting, count in lengths.items())
@@ -114,19 +116,21 @@ def sweep_combinations(sweep: SweepFile, document: YamlDocument) -> Iterator[dic
         yield dict(zip((*grid, *paired), (*values, *row), strict=True))
 
 
-def _parse_values(told: object, document: YamlDocument, key: str) -> Sequence[Any]:
+def _parse_values(declared: object, document: YamlDocument, key: str) -> Sequence[Any]:
     """Return the listed values, or those of a range: `log:0.01:1:5` stands for 0.01, 0.0316, 0.1, 0.316 and 1."""
-    if isinstance(told, list) and told:
-        return told
-    found = _RANGE.fullmatch(told) if isinstance(told, str) else None
-    if found is not None:
-        low, high, count = float(found[2]), float(found[3]), int(found[4])
+    if isinstance(declared, list) and declared:
+        return declared
+    match = _RANGE.fullmatch(declared) if isinstance(declared, str) else None
+    if match is not None:
+        low, high, count = float(match[2]), float(match[3]), int(match[4])
         shares = [step / (count - 1) for step in range(count)] if count > 1 else []
-        if shares and found[1] == "linear":
+        if shares and match[1] == "linear":
             return [round_to_three_digits(low + (high - low) * share) for share in shares]
         if shares and min(low, high) > 0:
             return [round_to_three_digits(low * (high / low) ** share) for share in shares]
-    raise document.error(key, f"must list values, or be a range such as log:0.01:1:5 or linear:10:50:5, not {told!r}")
+    raise document.error(
+        key, f"must list values, or be a range such as log:0.01:1:5 or linear:10:50:5, not {declared!r}"
+    )
 
 
 def _format_for_cell_id(value: object) -> str:

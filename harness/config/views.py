@@ -39,20 +39,20 @@ def read_views(name: str, where: str | None = None) -> YamlDocument:
     return _ExtendedDocument(chain[0].path, views, lines, chain)
 
 
-def inline_pretraining_views(layers: LayeredConfig) -> LayeredConfig:
+def inline_pretraining_views(config: LayeredConfig) -> LayeredConfig:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
-    if layers.has("data.views") and isinstance(name := layers.get("data.views"), str):
-        layers.include("data.views", read_views(name, layers.where("data.views")))
-    return layers
+    if config.has("data.views") and isinstance(name := config.get("data.views"), str):
+        config.include("data.views", read_views(name, config.where("data.views")))
+    return config
 
 
-def inline_evaluation_view(layers: LayeredConfig) -> LayeredConfig:
+def inline_evaluation_view(config: LayeredConfig) -> LayeredConfig:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
-    if isinstance(text := layers.get("data.view"), str):
-        where = layers.where("data.view")
+    if isinstance(text := config.get("data.view"), str):
+        where = config.where("data.view")
         name, _, part = text.partition(".")
         document = read_views(name, where)
         if part not in document.data:
             raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{text}'")
-        layers.include("data.view", document, part)
-    return layers
+        config.include("data.view", document, part)
+    return config

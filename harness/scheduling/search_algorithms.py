@@ -71,14 +71,14 @@ def _tune_domain(tune: Any, options: SearchRange | list[Any]) -> Any:
     """Return a range as Ray Tune describes it."""
     if isinstance(options, list):
         return tune.choice(options)
-    if options.form == "int":
+    if options.distribution == "int":
         return tune.randint(math.ceil(options.low), math.floor(options.high) + 1)  # without the upper end
-    return (tune.loguniform if options.form == "log" else tune.uniform)(options.low, options.high)
+    return (tune.loguniform if options.distribution == "log" else tune.uniform)(options.low, options.high)
 
 
 def _to_setting_values(ranges: Mapping[str, SearchRange | list[Any]], drawn: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        setting: options.value(float(drawn[setting])) if isinstance(options, SearchRange) else drawn[setting]
+        setting: options.to_setting_value(float(drawn[setting])) if isinstance(options, SearchRange) else drawn[setting]
         for setting, options in ranges.items()
     }
 
@@ -101,7 +101,7 @@ def _make_optuna_search(
     optuna.logging.set_verbosity(optuna.logging.WARNING)
     points = [
         {
-            setting: options.drawn(values[setting]) if isinstance(options, SearchRange) else values[setting]
+            setting: options.to_drawn_number(values[setting]) if isinstance(options, SearchRange) else values[setting]
             for setting, options in ranges.items()
         }
         for values, _ in scored

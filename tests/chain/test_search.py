@@ -47,7 +47,7 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     search, best = expand_table("mine", "laptop"), expand_table("mine-best", "laptop")
     trained = {member.subject_key for member in search.members if member.cell != UNTRAINED_CELL}
     assert len(trained) == 6
-    assert search.stopped.keys() == trained - after.keys()
-    assert search.stopped
+    assert search.stopped_trainings.keys() == trained - after.keys()
+    assert search.stopped_trainings
     assert best.runs().keys() <= after.keys()
     assert {member.seed for member in best.members} == {1}

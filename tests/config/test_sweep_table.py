@@ -57,7 +57,7 @@ def test_ranges_equal_numpys() -> None:
 def test_a_written_sweep_is_read_as_the_same(grid: dict[str, Any], seeds: int) -> None:
     """Check that a sweep that is written to a file and read again is equal, and that its cells have distinct names."""
     sweep = read(grid=grid, seeds=seeds)
-    again, document = read_sweep(Path("sweep.yaml"), typed=sweep.text())
+    again, document = read_sweep(Path("sweep.yaml"), typed=sweep.to_yaml())
     assert again == sweep
     cells = sweep_to_table(again, document)[0].cells
     assert len({cell.id for cell in cells}) == len(cells)

@@ -166,12 +166,12 @@ def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.Captu
     driver.work()
     stopped = {key: UPDATES[end - 1] for key, end in zip(driver.keys, asha(SCORES), strict=True) if end < 10}
     after = expand_table("mine", "laptop")
-    assert after.stopped == stopped
+    assert after.stopped_trainings == stopped
     assert len(driver.said) == len(stopped)
     assert {
         key for key in driver.keys if (driver.runs.attempt_folder(key) / STOPPED_EARLY_FILE).exists()
     } == stopped.keys()
-    assert replace(after, stopped={}).runs().keys() - after.runs().keys() == driver.scheduler.dropped
+    assert replace(after, stopped_trainings={}).runs().keys() - after.runs().keys() == driver.scheduler.dropped
     assert len(driver.scheduler.dropped) == 2 * len(stopped)
     capsys.readouterr()
     assert main(["report", "mine"]) == 0
@@ -192,7 +192,7 @@ def test_a_budget_of_wall_time(driver: Driver) -> None:
     for _ in range(2):
         driver.start()
         driver.work(attempts=2)
-        assert 0 not in expand_table("mine", "laptop").stopped.values()
+        assert 0 not in expand_table("mine", "laptop").stopped_trainings.values()
         driver.search.check_time_budget(time.monotonic() + 2 * 3600)
     driver.work()
     assert driver.tenths() == [*asha(SCORES[:2]), *[0] * (TRIALS - 2)]

@@ -76,7 +76,7 @@ def test_values_return_to_their_range(low: float, ratio: float, share: float) ->
     for complement in (False, True):
         one = SearchRange("log", low, low * ratio, complement)
         drawn = min(low * ratio**share, one.high)
-        assert one.low <= one.drawn(one.value(drawn)) <= one.high
+        assert one.low <= one.to_drawn_number(one.to_setting_value(drawn)) <= one.high
 
 
 @pytest.mark.parametrize("told", ["log:0:1", "log:1:0.1", "linear:5", "0.1", [0.1], "1-int:2"])

@@ -109,7 +109,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
             **{name: _label(used.get(name, grid_values[name])) for name in titles},
         }
         rows.append(
-            {TRIAL_COLUMN: number, **row, STOPPED_COLUMN: expansion.stopped.get(member.subject_key)}
+            {TRIAL_COLUMN: number, **row, STOPPED_COLUMN: expansion.stopped_trainings.get(member.subject_key)}
             if sweep.search
             else row
         )
