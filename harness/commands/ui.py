@@ -39,7 +39,7 @@ def ui(port: int) -> int:
         _check_port_is_free(port)
         print_line("starting MLflow ...")
     try:
-        experiment = open_store(site).experiment()
+        experiment = open_store(site).experiment_id()
     except TrackingError as error:
         raise ConfigError(str(error), "`harness doctor` says how to fix this") from None
     if is_server:

@@ -55,12 +55,12 @@ def write_json(path: Path, value: Any) -> None:
 
 def create_json_once(path: Path, value: Any) -> bool:
     """Write a value to a new JSON file atomically and fsync it; if the file exists, change nothing and return False."""
-    whole = temporary_path(path)
+    temporary = temporary_path(path)
     try:
-        write_json(whole, value)
-        return link_once(whole, path)
+        write_json(temporary, value)
+        return link_once(temporary, path)
     finally:
-        whole.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
 
 
 def link_once(file: Path, name: Path) -> bool:
@@ -78,7 +78,7 @@ def link_once(file: Path, name: Path) -> bool:
 
 
 def temporary_path(path: Path) -> Path:
-    """Return the name of a temporary file beside `path`; `stale_temporary_files` finds the file if this process is killed."""
+    """Return a temporary name beside `path`, which `stale_temporary_files` finds if this process is killed."""
     return path.with_name(f".{path.name}.{pid_namespace_id()}.{os.getpid()}")
 
 

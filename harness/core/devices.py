@@ -67,9 +67,9 @@ def copy_arrays_to_device(arrays: Mapping[str, NDArray[Any]], device: torch.devi
     places = [(start, start + array.nbytes) for start, array in zip(starts, arrays.values(), strict=False)]
     for (start, stop), array in zip(places, arrays.values(), strict=True):
         packed.numpy()[start:stop] = np.ascontiguousarray(array).reshape(-1).view(np.uint8)
-    there = packed.to(device, non_blocking=True)
+    on_device = packed.to(device, non_blocking=True)
     return {
-        name: there[start:stop].view(torch.from_numpy(array[:0]).dtype).view(array.shape)
+        name: on_device[start:stop].view(torch.from_numpy(array[:0]).dtype).view(array.shape)
         for (name, array), (start, stop) in zip(arrays.items(), places, strict=True)
     }
 
@@ -89,7 +89,7 @@ def can_pin_memory() -> bool:
 
 
 def peak_memory_bytes() -> int | None:
-    """Return the peak GPU memory of this process since the last call of `reset_peak_memory`, in bytes; None without a GPU."""
+    """Return the peak GPU memory of this process since `reset_peak_memory`; None without a GPU."""
     return torch.cuda.max_memory_allocated() if _on_cuda() else None
 
 

@@ -41,7 +41,7 @@ def unknown_name_message(name: object, known: Iterable[object], what: str = "key
     The message suggests the most similar name in `known` or `also`. If no name is similar, the message lists all names
     in `known`.
     """
-    names = [str(one) for one in known]
+    names = [str(known_name) for known_name in known]
     near = difflib.get_close_matches(str(name), [*names, *also], n=1)
     hint = f"did you mean '{near[0]}'?" if near else f"known: {', '.join(names) or 'none'}"
     return f"unknown {what} '{name}'; {hint}"
@@ -55,8 +55,10 @@ def _hints(cls: type) -> dict[str, Any]:
 @functools.cache
 def _field_converters(cls: type) -> dict[str, tuple[_Convert, bool]]:
     """Return how every field of a dataclass is converted, and whether the field may be left out."""
-    optional = {one.name for one in fields(cls) if one.default is not MISSING or one.default_factory is not MISSING}
-    return {one.name: (_converter(_hints(cls)[one.name]), one.name in optional) for one in fields(cls)}
+    optional = {
+        field.name for field in fields(cls) if field.default is not MISSING or field.default_factory is not MISSING
+    }
+    return {field.name: (_converter(_hints(cls)[field.name]), field.name in optional) for field in fields(cls)}
 
 
 def _dataclass(cls: Any, data: object, key: str) -> Any:
@@ -84,7 +86,7 @@ def _tuple(of: tuple[Any, ...], data: object, key: str) -> tuple[Any, ...]:
         return tuple(convert(item, f"{key}[{i}]") for i, item in enumerate(data))
     if len(of) != len(data):
         raise StructureError(key, f"must have {len(of)} values, not {len(data)}")
-    return tuple(_converter(one)(item, f"{key}[{i}]") for i, (one, item) in enumerate(zip(of, data, strict=True)))
+    return tuple(_converter(hint)(item, f"{key}[{i}]") for i, (hint, item) in enumerate(zip(of, data, strict=True)))
 
 
 def _mapping(of: tuple[Any, ...], data: object, key: str) -> dict[Any, Any]:

@@ -25,7 +25,7 @@ from harness.core.errors import UserError
 
 Result = TypeVar("Result")
 
-# to read a file, a process may allocate GROWTH times the size of the file, plus ROOM bytes
+# to read a file, a process may allocate this many times the size of the file, plus a fixed amount
 BYTES_PER_FILE_BYTE, BASE_LIMIT_BYTES = 20, 500_000_000
 EXIT_TIMEOUT_SECONDS = 10.0  # how long the child process may take to clean up after Ctrl-C
 
@@ -39,7 +39,7 @@ def memory_limit_for(path: Path) -> int:
     folder, name = (path, "") if path.is_dir() else (path.parent, path.stem)
     with suppress(OSError):  # an OSError is ignored here, because reading the file will raise it again
         return BASE_LIMIT_BYTES + BYTES_PER_FILE_BYTE * sum(
-            one.stat().st_size for one in folder.iterdir() if one.name.startswith(name)
+            file.stat().st_size for file in folder.iterdir() if file.name.startswith(name)
         )
     return BASE_LIMIT_BYTES
 
@@ -47,22 +47,22 @@ def memory_limit_for(path: Path) -> int:
 def run_with_memory_limit(
     work: Callable[..., Result], *arguments: Any, limit_bytes: int, files: object, preload: str = __name__
 ) -> Result:
-    """Return `work(*arguments)`, computed in a child process that may allocate `limit_bytes` bytes.
+    """Return `work(*arguments)`, computed in a child process that may allocate `limit_bytes`.
 
     The limit does not include the memory of the module that defines `work` and of the module `preload`, which are
     imported before `work` starts. The function and its arguments must be picklable. Text that `work` prints appears as
-    usual, and an error that `work` raises is raised by `run_with_memory_limit` too. Raises UserError with the name of `files` if
-    the memory is not enough, or if the child process crashes.
+    usual, and an error that `work` raises is raised here too. Raises UserError with the name of `files` if the
+    memory is not enough, or if the child process crashes.
     """
     spawn = get_context("spawn")
-    answer, end = spawn.Pipe(duplex=False)
-    child = spawn.Process(target=_run_in_child, args=(end, limit_bytes, preload, sys.stdout.errors, work, arguments))
+    receiver, sender = spawn.Pipe(duplex=False)
+    child = spawn.Process(target=_run_in_child, args=(sender, limit_bytes, preload, sys.stdout.errors, work, arguments))
     child.daemon = True  # when this process exits, it terminates the child process
     child.start()
-    end.close()
+    sender.close()
     error: BaseException | None
     try:
-        result, error = answer.recv()
+        result, error = receiver.recv()
     except EOFError:  # the child crashed, as some libraries do when they get no memory
         child.join()
         result, error = None, MemoryError(f"exit code {child.exitcode}")
@@ -77,7 +77,7 @@ def run_with_memory_limit(
 
 
 def _run_in_child(
-    end: Connection,
+    sender: Connection,
     limit_bytes: int,
     preload: str,
     errors: str | None,
@@ -91,11 +91,11 @@ def _run_in_child(
     importlib.import_module(preload)
     limit_memory(limit_bytes)
     try:
-        end.send((work(*arguments), None))
+        sender.send((work(*arguments), None))
     except BaseException as error:
         if not isinstance(error, UserError):
             error.add_note(traceback.format_exc())  # the pipe transfers the notes of an error, but not its traceback
-        end.send((None, error))
+        sender.send((None, error))
 
 
 def _end_with_parent() -> None:
@@ -106,8 +106,10 @@ def _end_with_parent() -> None:
 
 
 def limit_memory(limit_bytes: int) -> None:
-    """Let this process allocate `limit_bytes` bytes more than it uses now; further allocations then raise MemoryError."""
+    """Let this process allocate `limit_bytes` more than it uses now; further allocations raise MemoryError."""
     pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[5])
-    _, most = resource.getrlimit(resource.RLIMIT_DATA)
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_DATA)
     limit = pages * resource.getpagesize() + limit_bytes
-    resource.setrlimit(resource.RLIMIT_DATA, (limit if most == resource.RLIM_INFINITY else min(limit, most), most))
+    resource.setrlimit(
+        resource.RLIMIT_DATA, (limit if hard_limit == resource.RLIM_INFINITY else min(limit, hard_limit), hard_limit)
+    )

@@ -14,7 +14,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]"
 
 def mask_secrets(text: object) -> str:
     """Return `text` with the user, password and query of every address in it replaced by `***`."""
-    return _ADDRESS.sub(lambda found: _QUERY.sub(f"?{_HIDDEN}", _USER.sub(f"{_HIDDEN}@", found[0])), str(text))
+    return _ADDRESS.sub(lambda address: _QUERY.sub(f"?{_HIDDEN}", _USER.sub(f"{_HIDDEN}@", address[0])), str(text))
 
 
 def escape_controls(text: object) -> str:
@@ -22,4 +22,4 @@ def escape_controls(text: object) -> str:
 
     Unescaped text from files of unknown origin could add false lines to the output, or send commands to the terminal.
     """
-    return _CONTROL.sub(lambda found: found[0].encode("unicode_escape").decode("ascii"), str(text))
+    return _CONTROL.sub(lambda match: match[0].encode("unicode_escape").decode("ascii"), str(text))

@@ -186,21 +186,21 @@ class _Reader:
                 self._stack.append(self._named(".".join(self._popped(2))))
             case "REDUCE" | "NEWOBJ":
                 arguments = self._popped(1)[0]
-                named = self._last(Substitute)
-                self._stack[-1] = named.make(self._budget, *arguments)
+                substitute = self._last(Substitute)
+                self._stack[-1] = substitute.make(self._budget, *arguments)
             case "BUILD":
                 self._build(self._popped(1)[0])
             case _:
                 raise ForbiddenPickleError(f"uses the pickle operation {name}")
 
     def _build(self, state: Any) -> None:
-        made = self._stack[-1]
-        if isinstance(made, LazyArray):
-            made.state = state
-        elif isinstance(made, _Dtype):
-            made.order = ">" if state[1] == ">" else "<"
+        instance = self._stack[-1]
+        if isinstance(instance, LazyArray):
+            instance.state = state
+        elif isinstance(instance, _Dtype):
+            instance.order = ">" if state[1] == ">" else "<"
         else:
-            raise ForbiddenPickleError(f"sets the state of {type(made).__name__}")
+            raise ForbiddenPickleError(f"sets the state of {type(instance).__name__}")
 
     def _named(self, name: str) -> Substitute:
         if name not in self._admitted:

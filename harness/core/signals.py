@@ -35,7 +35,7 @@ SIGNAL_EXIT_BASE = (
 class StopSignal:
     """Turns the first SIGTERM or SIGINT inside a `with` block into a request to stop; `is_requested` then returns True.
 
-    If a second signal arrives, or if the process has not ended after PATIENCE_SECONDS, the process is ended
+    If a second signal arrives, or if the process has not ended after GRACE_SECONDS, the process is ended
     immediately, and only the progress since the last checkpoint is lost. A separate thread reads the signals, because
     the main thread may be in a long operation of torch or of a compiler, which Python's signal handlers cannot
     interrupt.
@@ -45,10 +45,10 @@ class StopSignal:
         self.signal = 0
 
     def __enter__(self) -> Self:
-        self._ear, self._mouth = os.pipe()
-        os.set_blocking(self._mouth, False)
+        self._read_end, self._write_end = os.pipe()
+        os.set_blocking(self._write_end, False)
         self._handlers = {number: signal.signal(number, _ignore_signal) for number in STOP_SIGNALS}
-        self._wakeup = signal.set_wakeup_fd(self._mouth)
+        self._wakeup = signal.set_wakeup_fd(self._write_end)
         self._thread = threading.Thread(target=self._listen, name="notice", daemon=True)
         self._thread.start()
         return self
@@ -57,9 +57,9 @@ class StopSignal:
         signal.set_wakeup_fd(self._wakeup)
         for number, handler in self._handlers.items():
             signal.signal(number, handler)
-        os.close(self._mouth)
+        os.close(self._write_end)
         self._thread.join()
-        os.close(self._ear)
+        os.close(self._read_end)
 
     def is_requested(self) -> bool:
         """Return whether a stop was requested."""
@@ -77,14 +77,14 @@ class StopSignal:
         print_notice(
             f"stop requested: stopping after this update, within {GRACE_SECONDS:g} s; a second signal stops at once"
         )
-        self._pass_over_echo()
+        self._skip_duplicates()
         if self._next(GRACE_SECONDS - DUPLICATE_SIGNAL_SECONDS) != 0:
             print_notice("stopped at once; the same command resumes from the last checkpoint")
             os._exit(self.exit_code)
 
-    def _pass_over_echo(self) -> None:
+    def _skip_duplicates(self) -> None:
         time.sleep(DUPLICATE_SIGNAL_SECONDS)
-        while select.select([self._ear], [], [], 0)[0] and os.read(self._ear, 1):
+        while select.select([self._read_end], [], [], 0)[0] and os.read(self._read_end, 1):
             pass
 
     def _next(self, seconds: float | None) -> int | None:
@@ -92,8 +92,8 @@ class StopSignal:
 
         Return 0 when the `with` block ends, and None if no signal arrives within `seconds`.
         """
-        while select.select([self._ear], [], [], seconds)[0]:
-            number = int.from_bytes(os.read(self._ear, 1))
+        while select.select([self._read_end], [], [], seconds)[0]:
+            number = int.from_bytes(os.read(self._read_end, 1))
             if number in (
                 0,
                 *STOP_SIGNALS,
@@ -128,22 +128,22 @@ class DriverShutdown:
 
     Before `let_runs_finish` is called, the first signal ends the sweep immediately. Once `let_runs_finish` has been
     called, the first signal only asks the sweep to end: a file tells the runs to stop, and no more runs start. If a
-    second signal arrives, or if the sweep has not ended after PATIENCE_SECONDS, StoppedBySignal is raised in the main
+    second signal arrives, or if the sweep has not ended after GRACE_SECONDS, StoppedBySignal is raised in the main
     thread. A later sweep continues stopped runs from their last checkpoints.
     """
 
     def __init__(self) -> None:
-        self._ask: Callable[[], None] | None = None
-        self._asked, self._since = 0, 0.0
+        self._request_end: Callable[[], None] | None = None
+        self._signal, self._signal_time = 0, 0.0
 
     def __enter__(self) -> DriverShutdown:
-        self._before = {number: signal.getsignal(number) for number in (*STOP_SIGNALS, signal.SIGALRM)}
+        self._previous_handlers = {number: signal.getsignal(number) for number in (*STOP_SIGNALS, signal.SIGALRM)}
         self._listen()
         return self
 
     def __exit__(self, _kind: type | None, error: BaseException | None, _trace: object) -> None:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        for number, handler in self._before.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
         # while Ray starts, its own signal handler turns SIGTERM into a SystemExit
         if isinstance(error, SystemExit) and error.code == signal.SIGTERM:
@@ -160,27 +160,27 @@ class DriverShutdown:
             stop.touch()
             say(f"stopping: runs save their progress, within {GRACE_SECONDS:g} s; a second signal stops at once")
 
-        self._ask = request_end
+        self._request_end = request_end
         self._listen()  # Ray has replaced the handler of SIGTERM when it started
 
     def raise_if_stopped(self) -> None:
         """Raise StoppedBySignal if the sweep was asked to end; by then, the runs have saved their progress."""
-        if self._asked:
-            raise StoppedBySignal(self._asked)
+        if self._signal:
+            raise StoppedBySignal(self._signal)
 
     def _listen(self) -> None:
         for number in STOP_SIGNALS:
-            signal.signal(number, self._hear)
-        signal.signal(signal.SIGALRM, self._overdue)
+            signal.signal(number, self._on_signal)
+        signal.signal(signal.SIGALRM, self._on_timeout)
 
-    def _hear(self, number: int, _frame: FrameType | None) -> None:
-        if self._asked and time.monotonic() - self._since < DUPLICATE_SIGNAL_SECONDS:
+    def _on_signal(self, number: int, _frame: FrameType | None) -> None:
+        if self._signal and time.monotonic() - self._signal_time < DUPLICATE_SIGNAL_SECONDS:
             return
-        if self._asked or self._ask is None:
-            raise StoppedBySignal(self._asked or number)
-        self._asked, self._since = number, time.monotonic()
+        if self._signal or self._request_end is None:
+            raise StoppedBySignal(self._signal or number)
+        self._signal, self._signal_time = number, time.monotonic()
         signal.setitimer(signal.ITIMER_REAL, GRACE_SECONDS)
-        self._ask()
+        self._request_end()
 
-    def _overdue(self, _number: int, _frame: FrameType | None) -> None:
-        raise StoppedBySignal(self._asked)
+    def _on_timeout(self, _number: int, _frame: FrameType | None) -> None:
+        raise StoppedBySignal(self._signal)

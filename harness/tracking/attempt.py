@@ -84,21 +84,24 @@ def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None],
     function `started` is called with the last record of the run, or None, and returns the first record of the new
     attempt.
     """
-    base, before = runs.run_folder(key), runs.attempt_folder(key)
-    if not end_dead_attempt(before):
+    run_folder, previous_folder = runs.run_folder(key), runs.attempt_folder(key)
+    if not end_dead_attempt(previous_folder):
         return None
-    known = runs.read(key)
-    if known is not None and known.state in FINISHED_STATES:
-        return known
-    record = replace(started(known), losses=_count_deaths(before, known))
-    for left in (*stale_temporary_files(base), *stale_temporary_files(before)):
-        shutil.rmtree(left) if left.is_dir() else left.unlink(missing_ok=True)
-    prepared, folder = temporary_path(base / uuid.uuid4().hex), base / f"attempt-{attempt_number(before) + 1}"
-    continues = known is None or known.state != "retired"
+    previous = runs.read(key)
+    if previous is not None and previous.state in FINISHED_STATES:
+        return previous
+    record = replace(started(previous), losses=_count_deaths(previous_folder, previous))
+    for stale in (*stale_temporary_files(run_folder), *stale_temporary_files(previous_folder)):
+        shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
+    prepared, folder = (
+        temporary_path(run_folder / uuid.uuid4().hex),
+        run_folder / f"attempt-{attempt_number(previous_folder) + 1}",
+    )
+    continues = previous is None or previous.state != "retired"
     try:
         prepared.mkdir(parents=True)
         if continues:
-            _inherit_files(before, prepared)
+            _inherit_files(previous_folder, prepared)
         write_lease(prepared)
         write_json(prepared / STARTED_FILE, asdict(record))
         if not _rename_once(prepared, folder) or runs.attempt_folder(key) != folder:
@@ -106,14 +109,14 @@ def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None],
     finally:
         shutil.rmtree(prepared, ignore_errors=True)
     if continues:  # the old checkpoints can be deleted, because the new attempt has its own links or copies
-        shutil.rmtree(before / "checkpoints", ignore_errors=True)
+        shutil.rmtree(previous_folder / "checkpoints", ignore_errors=True)
     attempt = Attempt(folder, record)
     if record.losses < MAX_DEATHS_IN_A_ROW:
         return attempt
-    parked = record.with_end("failed", time.time(), error=_deaths_message(before))
-    attempt.end(parked)
+    failed = record.with_end("failed", time.time(), error=_deaths_message(previous_folder))
+    attempt.end(failed)
     attempt.release()
-    return parked
+    return failed
 
 
 def attempt_is_over(folder: Path) -> bool:
@@ -133,7 +136,7 @@ def end_dead_attempt(folder: Path) -> bool:
 
 
 def find_busy_attempts(folders: Iterable[Path]) -> set[Path]:
-    """Return the folders of attempts on which a process still works; finding out can take TIMEOUT_SECONDS."""
+    """Return the folders of attempts on which a process still works; finding out can take LEASE_TIMEOUT_SECONDS."""
     unknown = {folder for folder in folders if not attempt_is_over(folder)}
     find_abandoned(unknown)
     return {folder for folder in unknown if not attempt_is_over(folder)}
@@ -162,17 +165,17 @@ def _has_ended(folder: Path) -> bool:
         return False
 
 
-def _inherit_files(before: Path, folder: Path) -> None:
+def _inherit_files(previous_folder: Path, folder: Path) -> None:
     """Give a new attempt the files from which it continues; files that are never changed are linked, not copied."""
     for name in INHERITED_FILES:
-        files = [before / name]
+        files = [previous_folder / name]
         if files[0].is_dir():
             (folder / name).mkdir()
             files = list(files[0].glob("[!.]*"))
         for file in files:
             # a file is missing if it never existed, or if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
-                (_copy_file if name == APPENDED_FILE else _link)(file, folder / file.relative_to(before))
+                (_copy_file if name == APPENDED_FILE else _link)(file, folder / file.relative_to(previous_folder))
     for path in (folder / "checkpoints", folder):
         if path.is_dir():
             fsync_folder(path)
@@ -196,30 +199,30 @@ def _copy_file(file: Path, name: Path) -> None:
 
 def _rename_once(prepared: Path, folder: Path) -> bool:
     """Rename a prepared folder; return False if the new name is taken."""
-    own = prepared.stat().st_ino
+    inode = prepared.stat().st_ino
     try:
         prepared.rename(folder)
     except OSError as error:
         if error.errno not in (errno.EEXIST, errno.ENOTEMPTY, errno.ENOENT):
             raise
         # if the first answer of an NFS server was lost, the repeated request finds that the folder was already renamed
-        return folder.exists() and folder.stat().st_ino == own
+        return folder.exists() and folder.stat().st_ino == inode
     fsync_folder(folder.parent)
     return True
 
 
-def _count_deaths(before: Path, known: Record | None) -> int:
+def _count_deaths(previous_folder: Path, previous: Record | None) -> int:
     """Return how many processes in a row have died while working on a run, without saving a new checkpoint."""
-    if known is None or known.state != "running" or read_lease(before) is None:
+    if previous is None or previous.state != "running" or read_lease(previous_folder) is None:
         return 0
-    began = (before / STARTED_FILE).stat().st_mtime_ns
-    if any(path.stat().st_mtime_ns > began for path in before.glob("checkpoints/*")):
+    started_ns = (previous_folder / STARTED_FILE).stat().st_mtime_ns
+    if any(path.stat().st_mtime_ns > started_ns for path in previous_folder.glob("checkpoints/*")):
         return 0
-    return known.losses + 1
+    return previous.losses + 1
 
 
-def _deaths_message(before: Path) -> str:
-    owner = read_lease(before)
+def _deaths_message(previous_folder: Path) -> str:
+    owner = read_lease(previous_folder)
     last = f"; the last one was process {owner.pid} on {owner.host}" if owner else ""
     problem = f"{MAX_DEATHS_IN_A_ROW} processes in a row died without saving a new checkpoint{last}"
     return f"{problem}; find out why, then repeat the command"

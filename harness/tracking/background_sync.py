@@ -33,7 +33,7 @@ class BackgroundSync:
     every_seconds: float = 10.0
     _stop: threading.Event = field(default_factory=threading.Event)
     _thread: threading.Thread | None = None
-    _said: set[str] = field(default_factory=set)
+    _warnings: set[str] = field(default_factory=set)
 
     def __enter__(self) -> BackgroundSync:
         self._thread = threading.Thread(target=self._work, name="sync", daemon=True)
@@ -46,16 +46,18 @@ class BackgroundSync:
             self._thread.join()
 
     def _warn_once(self, line: str) -> None:
-        if line not in self._said:
-            self._said.add(line)
+        if line not in self._warnings:
+            self._warnings.add(line)
             self.warn(line)
 
     def send(self) -> None:
         """Send the runs whose turn it is."""
         due = [key for key in self.keys if key in self.begun][:RUNS_PER_TURN]
-        going = [key for key in due if not self._has_ended(key)]  # read first, because a run may end while it is sent
+        unfinished = [
+            key for key in due if not self._has_ended(key)
+        ]  # read first, because a run may end while it is sent
         sync_runs(self.runs, self.store, due, self.labels, self._warn_once)
-        self.keys = [key for key in self.keys if key not in due] + going
+        self.keys = [key for key in self.keys if key not in due] + unfinished
 
     def _has_ended(self, key: str) -> bool:
         try:

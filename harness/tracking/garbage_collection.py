@@ -32,7 +32,7 @@ class Garbage:
 
 
 def find_garbage(
-    runs: RunsFolder, ray: Path, named: Collection[str], awaited: Collection[str] = ()
+    runs: RunsFolder, ray: Path, referenced: Collection[str], awaited: Collection[str] = ()
 ) -> Iterator[Garbage]:
     """Yield files and folders that can be deleted without losing any result.
 
@@ -40,22 +40,22 @@ def find_garbage(
     tables need a run, its checkpoints can be deleted once it has finished, because its encoder is stored separately.
     Fine-tuned networks and image features can be deleted if no other run needs them.
 
-    named: keys of all runs in all tables.
+    referenced: keys of all runs in all tables.
     awaited: keys of the runs whose files are still needed by unfinished runs. During a sweep, all networks and features
         are kept, because runs of another checkout may need them.
     """
     sweeping = driver_is_running(ray)
     for folder, record in _idle_runs(runs):
-        if _is_retired(record) and folder.name not in named:
+        if _is_retired(record) and folder.name not in referenced:
             if not _finished_once(folder):
                 yield _measure_garbage(folder, "retired")
-        elif folder.name in named or _is_imported(record):
+        elif folder.name in referenced or _is_imported(record):
             yield from _garbage_in_run(folder, record, sweeping or folder.name in awaited)
-    for left in sorted(find_abandoned(ray.glob("*"))):
-        yield _measure_garbage(left, "left by a sweep that was killed")
+    for ray_folder in sorted(find_abandoned(ray.glob("*"))):
+        yield _measure_garbage(ray_folder, "left by a sweep that was killed")
 
 
-def find_unreferenced_runs(runs: RunsFolder, ray: Path, named: Collection[str]) -> Iterator[Garbage]:
+def find_unreferenced_runs(runs: RunsFolder, ray: Path, referenced: Collection[str]) -> Iterator[Garbage]:
     """Yield runs that no table of this checkout needs, and finished runs that were retired, with all their results.
 
     Tables of another checkout may still need a run that is yielded here. During a sweep, no runs are yielded, because
@@ -64,17 +64,17 @@ def find_unreferenced_runs(runs: RunsFolder, ray: Path, named: Collection[str]) 
     if driver_is_running(ray):
         return
     for folder, record in _idle_runs(runs):
-        if folder.name in named or _is_imported(record):
+        if folder.name in referenced or _is_imported(record):
             yield from (
-                _measure_garbage(aside, "finished, then retired")
-                for aside in _retired_attempts(folder)
-                if _finished_once(aside)
+                _measure_garbage(attempt, "finished, then retired")
+                for attempt in _retired_attempts(folder)
+                if _finished_once(attempt)
             )
         elif not _is_retired(record) or _finished_once(folder):
-            made = (
+            description = (
                 "never started" if record is None else f"{record.kind}, {record.state}, of commit {record.commit[:7]}"
             )
-            yield _measure_garbage(folder, f"{made}; no table of this checkout names it")
+            yield _measure_garbage(folder, f"{description}; no table of this checkout names it")
 
 
 def driver_is_running(ray: Path) -> bool:
@@ -83,15 +83,15 @@ def driver_is_running(ray: Path) -> bool:
     return find_abandoned(sweeps) != sweeps
 
 
-def delete_features(runs: RunsFolder, own: Path, encoder: str) -> None:
+def delete_features(runs: RunsFolder, own_folder: Path, encoder: str) -> None:
     """Delete the cached features of an encoder, unless another sweep is running, which may be about to use them.
 
-    `own` is the temporary folder of the sweep that calls this function. If the features cannot be deleted, they remain
-    until `harness gc` deletes them.
+    `own_folder` is the temporary folder of the sweep that calls this function. If the features cannot be deleted, they
+    remain until `harness gc` deletes them.
     """
     with suppress(OSError):
         folder = runs.attempt_folder(encoder) / FEATURES_FOLDER
-        if folder.exists() and all(is_abandoned(sweep) for sweep in own.parent.glob("*") if sweep != own):
+        if folder.exists() and all(is_abandoned(sweep) for sweep in own_folder.parent.glob("*") if sweep != own_folder):
             shutil.rmtree(folder)
 
 
@@ -143,15 +143,17 @@ def _record_field(folder: Path, field: str) -> object:
         return "unreadable"
 
 
-def _garbage_in_run(base: Path, record: Record | None, awaited: bool) -> Iterator[Garbage]:
+def _garbage_in_run(run_folder: Path, record: Record | None, awaited: bool) -> Iterator[Garbage]:
     """Yield files that can be deleted from the folder of a run, although the run itself is kept."""
-    folder = last_attempt_folder(base)
-    yield from (_measure_garbage(aside, "retired") for aside in _retired_attempts(base) if not _finished_once(aside))
-    for left in sorted({*stale_temporary_files(base), *stale_temporary_files(folder)}):
-        yield _measure_garbage(left, "half-written by a process that was killed")
-    for left in sorted(base.glob("attempt-*/checkpoints")):
-        if left.parent != folder and _record_field(left.parent, "state") != "retired":
-            yield _measure_garbage(left, "a later attempt has copied these checkpoints")
+    folder = last_attempt_folder(run_folder)
+    yield from (
+        _measure_garbage(attempt, "retired") for attempt in _retired_attempts(run_folder) if not _finished_once(attempt)
+    )
+    for path in sorted({*stale_temporary_files(run_folder), *stale_temporary_files(folder)}):
+        yield _measure_garbage(path, "half-written by a process that was killed")
+    for path in sorted(run_folder.glob("attempt-*/checkpoints")):
+        if path.parent != folder and _record_field(path.parent, "state") != "retired":
+            yield _measure_garbage(path, "a later attempt has copied these checkpoints")
     if record is not None and record.state == "done" and (folder / "checkpoints").is_dir():
         yield _measure_garbage(folder / "checkpoints", "the run is done")
     for name, why in ((NETWORK_FILE, "the choice is made"), (FEATURES_FOLDER, "no evaluation needs them any more")):

@@ -38,9 +38,9 @@ def check_mlflow(uri: str) -> CheckResult:
 
     If the database does not exist yet, the first sweep creates it.
     """
-    look = _check_database if uri.startswith(DATABASE_SCHEMES) else _check_server
+    check = _check_database if uri.startswith(DATABASE_SCHEMES) else _check_server
     try:
-        return look(uri)
+        return check(uri)
     # an address that begins with postgresql:// makes SQLAlchemy import another driver than the installed one
     except ModuleNotFoundError as error:
         return fail_result(
@@ -53,21 +53,24 @@ def check_mlflow(uri: str) -> CheckResult:
             if any(code in reason for code in ("error code 401", "error code 403"))
             else UNREACHABLE_REMEDY
         )
-        said = textwrap.shorten(reason, 200, placeholder=" ...")
-        return fail_result("mlflow", f"{mask_secrets(uri)} cannot be used: {mask_secrets(said)}", remedy)
+        short_reason = textwrap.shorten(reason, 200, placeholder=" ...")
+        return fail_result("mlflow", f"{mask_secrets(uri)} cannot be used: {mask_secrets(short_reason)}", remedy)
 
 
 def _check_server(uri: str) -> CheckResult:
     """Check the version of an MLflow server and the state of our experiment, with the client that also sends runs."""
-    known = MlflowClient(uri).get_experiment_by_name(EXPERIMENT_NAME)
+    experiment = MlflowClient(uri).get_experiment_by_name(EXPERIMENT_NAME)
     answer = http_request(get_default_host_creds(uri), "/version", "GET")
-    ours, theirs = importlib.metadata.version("mlflow"), answer.text.strip() if answer.ok else "of unknown version"
-    found = f"MLflow {theirs} at {mask_secrets(uri)}, {_describe_experiment(known and known.experiment_id)}"
-    if known is not None and known.lifecycle_stage == "deleted":
-        return _deleted_experiment_result(found, known.experiment_id)
-    if theirs.split(".")[:2] != ours.split(".")[:2]:
-        return warn_result("mlflow", f"{found}; ours is {ours}", f"install MLflow {ours} there")
-    return ok_result("mlflow", found)
+    our_version, server_version = (
+        importlib.metadata.version("mlflow"),
+        answer.text.strip() if answer.ok else "of unknown version",
+    )
+    summary = f"MLflow {server_version} at {mask_secrets(uri)}, {_describe_experiment(experiment and experiment.experiment_id)}"
+    if experiment is not None and experiment.lifecycle_stage == "deleted":
+        return _deleted_experiment_result(summary, experiment.experiment_id)
+    if server_version.split(".")[:2] != our_version.split(".")[:2]:
+        return warn_result("mlflow", f"{summary}; ours is {our_version}", f"install MLflow {our_version} there")
+    return ok_result("mlflow", summary)
 
 
 def _check_database(uri: str) -> CheckResult:
@@ -89,32 +92,32 @@ def _check_tables(connection: Connection, uri: str, where: str) -> CheckResult:
     tables = inspect(connection).get_table_names()
     if not tables:
         return ok_result("mlflow", f"{where} is empty; the first sweep creates its tables")
-    theirs = MigrationContext.configure(connection).get_current_revision()
-    ours = ScriptDirectory(str(MIGRATIONS_FOLDER)).get_current_head()
-    if theirs != ours:
-        said = uri if mask_secrets(uri) == uri else "$MLFLOW_TRACKING_URI"
-        found = f"{where} has schema {theirs}, but our MLflow {mlflow.__version__} needs {ours}"
-        return fail_result("mlflow", found, f'copy the database, then run `.venv/bin/mlflow db upgrade "{said}"`')
+    schema = MigrationContext.configure(connection).get_current_revision()
+    our_schema = ScriptDirectory(str(MIGRATIONS_FOLDER)).get_current_head()
+    if schema != our_schema:
+        safe_uri = uri if mask_secrets(uri) == uri else "$MLFLOW_TRACKING_URI"
+        summary = f"{where} has schema {schema}, but our MLflow {mlflow.__version__} needs {our_schema}"
+        return fail_result("mlflow", summary, f'copy the database, then run `.venv/bin/mlflow db upgrade "{safe_uri}"`')
     for name in tables:  # this deletes no rows, but it fails if the user may not write to the table
         connection.execute(table(name).delete().where(false()))
     connection.rollback()
     experiment = MlflowClient(uri).get_experiment_by_name(EXPERIMENT_NAME)
     experiment_id = None if experiment is None else experiment.experiment_id
-    found = f"{where} with the schema of MLflow {mlflow.__version__}, {_describe_experiment(experiment_id)}"
+    summary = f"{where} with the schema of MLflow {mlflow.__version__}, {_describe_experiment(experiment_id)}"
     if experiment is not None and experiment.lifecycle_stage == "deleted":
-        return _deleted_experiment_result(found, experiment_id)
-    return ok_result("mlflow", found)
+        return _deleted_experiment_result(summary, experiment_id)
+    return ok_result("mlflow", summary)
 
 
-def _describe_experiment(number: object) -> str:
+def _describe_experiment(experiment_id: object) -> str:
     return (
         f"experiment {EXPERIMENT_NAME} does not exist yet"
-        if number is None
-        else f"experiment {EXPERIMENT_NAME} has ID {number}"
+        if experiment_id is None
+        else f"experiment {EXPERIMENT_NAME} has ID {experiment_id}"
     )
 
 
-def _deleted_experiment_result(found: str, number: object) -> CheckResult:
+def _deleted_experiment_result(summary: str, experiment_id: object) -> CheckResult:
     return fail_result(
-        "mlflow", f"{found} but is deleted", f"`.venv/bin/mlflow experiments restore --experiment-id {number}`"
+        "mlflow", f"{summary} but is deleted", f"`.venv/bin/mlflow experiments restore --experiment-id {experiment_id}`"
     )

@@ -54,9 +54,9 @@ class LeaseOwner:
         """Return whether the process is certainly dead, because it ran on this machine and has ended."""
         if self.space != pid_namespace_id():
             return False
-        began = _process_start_time(self.pid)
-        if began and self.began:
-            return began != self.began
+        start_time = _process_start_time(self.pid)
+        if start_time and self.began:
+            return start_time != self.began
         return not process_exists(self.pid)
 
     def kill(self) -> None:
@@ -115,7 +115,7 @@ def is_abandoned(folder: Path) -> bool:
     """Return whether no process seems to work in a folder: it has no lease, or the lease's process counts as dead.
 
     A process of this machine counts as dead when it has ended. A process of any machine counts as dead if repeated
-    calls of this function see no renewal of its lease for TIMEOUT_SECONDS.
+    calls of this function see no renewal of its lease for LEASE_TIMEOUT_SECONDS.
     """
     beat, now = last_heartbeat_ns(folder), time.monotonic()
     if beat is None:

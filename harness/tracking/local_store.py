@@ -20,10 +20,10 @@ class LocalStore:
         self._path = Path(uri.removeprefix(SQLITE_PREFIX))
         self._opened: TrackingStore | None = None
 
-    def experiment(self) -> str:
+    def experiment_id(self) -> str:
         if not self._path.exists():
             self._check_writable()
-        return self._mlflow().experiment()
+        return self._mlflow().experiment_id()
 
     def revision(self) -> str | None:
         try:
@@ -32,23 +32,23 @@ class LocalStore:
             return None
         return f"{status.st_ino}:{status.st_size}:{status.st_ctime_ns}"
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
+    def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         requested = list(keys)
-        return self._mlflow().find(requested, began) if requested and self._path.exists() else {}
+        return self._mlflow().find(requested, start_times) if requested and self._path.exists() else {}
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
         self._check_writable()
-        return self._mlflow().put(record, points, stamp, labels, forgotten)
+        return self._mlflow().put(record, points, stamp, labels, drop_count)
 
-    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         self._check_writable()
-        self._mlflow().label(stored, labels)
+        self._mlflow().add_labels(stored, labels)
 
-    def forget(self, record: Record) -> None:
+    def delete(self, record: Record) -> None:
         self._check_writable()
-        self._mlflow().forget(record)
+        self._mlflow().delete(record)
 
     def _check_writable(self) -> None:
         """Raise TrackingError if the database is not writable.

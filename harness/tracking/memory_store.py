@@ -20,27 +20,27 @@ class MemoryStore:
         self.points: dict[str, dict[tuple[int, int, str], float]] = {}
         self._attempt: dict[str, tuple[float, int]] = {}
 
-    def experiment(self) -> str:
+    def experiment_id(self) -> str:
         return "1"
 
     def revision(self) -> str | None:
         return None
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
+    def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         return {key: self.runs[key] for key in keys if key in self.runs}
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
-        if self._attempt.setdefault(record.key, (record.started_unix_s, forgotten)) != (
+        if self._attempt.setdefault(record.key, (record.started_unix_s, drop_count)) != (
             record.started_unix_s,
-            forgotten,
+            drop_count,
         ):
-            self.forget(record)
-            self._attempt[record.key] = (record.started_unix_s, forgotten)
-        known = self.points.setdefault(record.key, {})
+            self.delete(record)
+            self._attempt[record.key] = (record.started_unix_s, drop_count)
+        values = self.points.setdefault(record.key, {})
         for point in points:
-            known.update({(point.time_unix_ms, point.step, name): value for name, value in point.metrics.items()})
+            values.update({(point.time_unix_ms, point.step, name): value for name, value in point.metrics.items()})
         before = self.runs.get(record.key) or TrackedRun(record.key, f"memory-{record.key}", record.state, stamp)
         stored = replace(
             before,
@@ -54,9 +54,9 @@ class MemoryStore:
         self.runs[record.key] = stored
         return stored
 
-    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         self.runs[stored.key] = replace(stored, labels={**stored.labels, **labels})
 
-    def forget(self, record: Record) -> None:
-        for known in (self.runs, self.points, self._attempt):
-            known.pop(record.key, None)
+    def delete(self, record: Record) -> None:
+        for by_key in (self.runs, self.points, self._attempt):
+            by_key.pop(record.key, None)

@@ -52,18 +52,18 @@ class MetricLog:
         except PermissionError:
             raise RecordError(permission_message(self.path)) from None
         points: list[MetricPoint] = []
-        forgotten = 0
+        drop_count = 0
         for number, line in enumerate(lines, 1):
             try:
                 raw = json.loads(line)
                 if "dropped_after" in raw:
                     points = [point for point in points if point.step <= raw["dropped_after"]]
-                    forgotten += 1
+                    drop_count += 1
                 else:
                     points.append(MetricPoint(int(raw["time_unix_ms"]), int(raw["step"]), dict(raw["metrics"])))
             except (KeyError, TypeError, ValueError):
                 raise RecordError(f"{self.path}:{number} is not a valid metric; delete this line to continue") from None
-        return points, forgotten
+        return points, drop_count
 
     def drop_after(self, step: int) -> None:
         """Mark entries after update `step` as invalid, because a run that continues from `step` reports them again."""

@@ -77,53 +77,53 @@ class MlflowStore:
             folder.mkdir(parents=True, exist_ok=True)
             self._artifacts = str(folder / store.ARTIFACTS_FOLDER)
         self._client: Any = None
-        self._experiment = ""
+        self._experiment_id = ""
 
-    def experiment(self) -> str:
-        with self._speaking():
-            return self._experiment
+    def experiment_id(self) -> str:
+        with self._connected():
+            return self._experiment_id
 
     def revision(self) -> str | None:
         return None
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
+    def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         """Find runs by their start times, because a search accepts only one key, but a range of times.
 
         Without start times, search for each key separately, or list all runs if there are many keys.
         """
-        requested, began = list(keys), began or {}
-        with self._speaking() as client:
-            if began.keys() >= set(requested):
-                found = self._started_at(client, sorted({round(began[key] * 1000) for key in requested}))
+        requested, start_times = list(keys), start_times or {}
+        with self._connected() as client:
+            if start_times.keys() >= set(requested):
+                by_key = self._search_start_times(client, sorted({round(start_times[key] * 1000) for key in requested}))
             elif len(requested) < LIST_ALL_FROM_KEYS:
                 with ThreadPoolExecutor(PARALLEL_SEARCHES) as pool:
-                    searches = pool.map(lambda key: self._runs(client, key, began.get(key)), requested)
-                    found = dict(zip(requested, searches, strict=True))
+                    searches = pool.map(lambda key: self._search_key(client, key, start_times.get(key)), requested)
+                    by_key = dict(zip(requested, searches, strict=True))
             else:
-                found = self._listed(client, set(requested))
-        chosen = {key: _pick_run(found.get(key, ()), began.get(key)) for key in requested}
+                by_key = self._list_all(client, set(requested))
+        chosen = {key: _pick_run(by_key.get(key, ()), start_times.get(key)) for key in requested}
         return {key: _parse_run(key, run) for key, run in chosen.items() if run is not None}
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
-        tags, told = {**labels, **mlflow_tags.run_tags(record, stamp, forgotten)}, list(points)
-        with self._speaking() as client:
-            for left in reversed(range(PUT_ATTEMPTS)):
+        tags, all_points = {**labels, **mlflow_tags.run_tags(record, stamp, drop_count)}, list(points)
+        with self._connected() as client:
+            for retries_left in reversed(range(PUT_ATTEMPTS)):
                 try:
-                    run_id = self._put(client, record, told, tags, forgotten)
+                    run_id = self._put(client, record, all_points, tags, drop_count)
                     break
                 except MlflowException as error:
-                    if error.error_code != DELETED_RUN_ERROR or not left:
+                    if error.error_code != DELETED_RUN_ERROR or not retries_left:
                         raise
         results, flags = dict(record.results), dict(record.flags)
-        return TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment)
+        return TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment_id)
 
     def _put(
-        self, client: Any, record: Record, points: Sequence[MetricPoint], tags: Mapping[str, str], forgotten: int
+        self, client: Any, record: Record, points: Sequence[MetricPoint], tags: Mapping[str, str], drop_count: int
     ) -> str:
         run = self._only_run(client, record)
-        if run is not None and not _is_still_valid(run, record, forgotten):
+        if run is not None and not _is_still_valid(run, record, drop_count):
             # MLflow cannot remove single metrics from a run, so the whole run is deleted and sent again
             client.delete_run(run.info.run_id)
             run = None
@@ -142,19 +142,19 @@ class MlflowStore:
         client.log_batch(run_id, tags=_as_run_tags(tags))
         return run_id
 
-    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
-        with self._speaking() as client:
+    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+        with self._connected() as client:
             client.log_batch(stored.run_id, tags=_as_run_tags(labels))
 
-    def forget(self, record: Record) -> None:
-        with self._speaking() as client:
-            for run in self._runs(client, record.key, record.started_unix_s):
+    def delete(self, record: Record) -> None:
+        with self._connected() as client:
+            for run in self._search_key(client, record.key, record.started_unix_s):
                 client.delete_run(run.info.run_id)
 
     def _create(self, client: Any, record: Record, tags: Mapping[str, str]) -> Run:
         """Create a run with the tags that identify it, so that other processes can recognise it immediately."""
         client.create_run(
-            self._experiment,
+            self._experiment_id,
             start_time=round(record.started_unix_s * 1000),
             tags={mlflow_tags.KEY_TAG: record.key} | {name: tags[name] for name in mlflow_tags.CREATION_TAGS},
             run_name=tags.get(mlflow_tags.NAME_TAG, f"{record.kind}-{record.key}"),
@@ -169,67 +169,67 @@ class MlflowStore:
 
     def _only_run(self, client: Any, record: Record) -> Run | None:
         """Return the MLflow run that belongs to a record, and delete duplicates that other processes have created."""
-        found = self._runs(client, record.key, record.started_unix_s)
-        run = _pick_run(found, record.started_unix_s)
-        for other in found:
+        copies = self._search_key(client, record.key, record.started_unix_s)
+        run = _pick_run(copies, record.started_unix_s)
+        for other in copies:
             if other is not run:
                 client.delete_run(other.info.run_id)
         return run
 
-    def _started_at(self, client: Any, times_unix_ms: list[int]) -> dict[str, list[Run]]:
+    def _search_start_times(self, client: Any, times_unix_ms: list[int]) -> dict[str, list[Run]]:
         """Return, by key, all runs that started at one of the sorted times.
 
         The runs of a sweep follow each other, so one search usually finds a whole page of them. Each search begins at
         the first time that is still open. If a page contains mostly other runs, the next page is smaller.
         """
-        found: dict[str, list[Run]] = {}
+        by_key: dict[str, list[Run]] = {}
         requested, first, size = set(times_unix_ms), 0, min(RUNS_PER_PAGE, 2 * len(times_unix_ms))
         while first < len(times_unix_ms):
             earliest, latest = times_unix_ms[first], times_unix_ms[-1]
             condition = f"attributes.start_time >= {earliest} AND attributes.start_time <= {latest}"
-            page = client.search_runs([self._experiment], condition, max_results=size, order_by=list(OLDEST_FIRST))
+            page = client.search_runs([self._experiment_id], condition, max_results=size, order_by=list(OLDEST_FIRST))
             # more runs may have the same start time as the last one of a full page
             end = page[-1].info.start_time if len(page) == size else math.inf
-            own = [run for run in page if run.info.start_time in requested and run.info.start_time < end]
-            for run in own:
-                found.setdefault(run.data.tags.get(mlflow_tags.KEY_TAG), []).append(run)
+            matching = [run for run in page if run.info.start_time in requested and run.info.start_time < end]
+            for run in matching:
+                by_key.setdefault(run.data.tags.get(mlflow_tags.KEY_TAG), []).append(run)
             first = bisect.bisect_left(times_unix_ms, end)
-            size = 2 * size if end == earliest else min(RUNS_PER_PAGE, 2 * len(own) + 2)
-        return found
+            size = 2 * size if end == earliest else min(RUNS_PER_PAGE, 2 * len(matching) + 2)
+        return by_key
 
-    def _listed(self, client: Any, requested: set[str]) -> dict[str, list[Run]]:
+    def _list_all(self, client: Any, requested: set[str]) -> dict[str, list[Run]]:
         """Return the runs of each requested key, by listing all runs page by page."""
-        found: dict[str, list[Run]] = {}
+        by_key: dict[str, list[Run]] = {}
         token = None
         while True:
             page = client.search_runs(
-                [self._experiment], max_results=RUNS_PER_PAGE, order_by=list(OLDEST_FIRST), page_token=token
+                [self._experiment_id], max_results=RUNS_PER_PAGE, order_by=list(OLDEST_FIRST), page_token=token
             )
             for run in page:
                 key = run.data.tags.get(mlflow_tags.KEY_TAG)
                 if key in requested:
-                    found.setdefault(key, []).append(run)
+                    by_key.setdefault(key, []).append(run)
             token = page.token
             if not token:
-                return found
+                return by_key
 
-    def _runs(self, client: Any, key: str, began: float | None) -> list[Run]:
-        """Return the latest runs with a key; if `began` is given, return only runs that started at this time."""
+    def _search_key(self, client: Any, key: str, start_time: float | None) -> list[Run]:
+        """Return the latest runs with a key; if `start_time` is given, return only runs that started at this time."""
         condition = f"tags.`{mlflow_tags.KEY_TAG}` = '{key}'"
-        if began is not None:
-            condition += f" AND tags.`{mlflow_tags.STARTED_TAG}` = '{began!r}'"
-        found: list[Run] = client.search_runs(
-            [self._experiment], condition, max_results=MAX_DUPLICATES, order_by=list(LATEST_FIRST)
+        if start_time is not None:
+            condition += f" AND tags.`{mlflow_tags.STARTED_TAG}` = '{start_time!r}'"
+        runs: list[Run] = client.search_runs(
+            [self._experiment_id], condition, max_results=MAX_DUPLICATES, order_by=list(LATEST_FIRST)
         )
-        return found
+        return runs
 
     @contextmanager
-    def _speaking(self) -> Iterator[Any]:
+    def _connected(self) -> Iterator[Any]:
         try:
             if self._client is None:
                 with _schema_lock(self.uri):
                     client = MlflowClient(self.uri)
-                    self._experiment = _get_or_create_experiment(client, self._artifacts)
+                    self._experiment_id = _get_or_create_experiment(client, self._artifacts)
                 self._client = client
             yield self._client
         except (
@@ -279,21 +279,21 @@ def _schema_lock(uri: str) -> Iterator[None]:
 
 def _get_or_create_experiment(client: Any, artifacts: str | None) -> str:
     """Return the id of our experiment, and create the experiment if necessary."""
-    known = client.get_experiment_by_name(EXPERIMENT_NAME)
-    if known is None:
+    experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
+    if experiment is None:
         try:
-            made: str = client.create_experiment(EXPERIMENT_NAME, artifacts)
+            experiment_id: str = client.create_experiment(EXPERIMENT_NAME, artifacts)
         except MlflowException:
-            known = client.get_experiment_by_name(EXPERIMENT_NAME)
-            if known is None:
+            experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
+            if experiment is None:
                 raise
         else:
-            return made
-    return str(known.experiment_id)
+            return experiment_id
+    return str(experiment.experiment_id)
 
 
-def _pick_run(runs: Sequence[Run], began: float | None) -> Run | None:
-    run_id = mlflow_tags.pick_mlflow_run([(run.info.run_id, run.data.tags) for run in runs], began)
+def _pick_run(runs: Sequence[Run], start_time: float | None) -> Run | None:
+    run_id = mlflow_tags.pick_mlflow_run([(run.info.run_id, run.data.tags) for run in runs], start_time)
     return next((run for run in runs if run.info.run_id == run_id), None)
 
 
@@ -305,18 +305,18 @@ def _as_run_tags(tags: Mapping[str, str]) -> list[RunTag]:
     return [RunTag(name, value) for name, value in tags.items()]
 
 
-def _is_still_valid(run: Run, record: Record, forgotten: int) -> bool:
+def _is_still_valid(run: Run, record: Record, drop_count: int) -> bool:
     """Return whether everything that MLflow has stored for a run is still valid, so that new data can be added."""
-    if run.data.tags.get("harness.forgotten", "0") != str(forgotten):
+    if run.data.tags.get("harness.forgotten", "0") != str(drop_count):
         return False
     costs = {f"{mlflow_tags.COST_PREFIX}{name}": value for name, value in record.cost.items()}
-    held = {name: value for name, value in run.data.metrics.items() if name.startswith(mlflow_tags.COST_PREFIX)}
-    told, ours = {**_parse_run(record.key, run).results, **held}, {**record.results, **costs}
-    return all(name in ours and _same(value, ours[name]) for name, value in told.items())
+    sent_costs = {name: value for name, value in run.data.metrics.items() if name.startswith(mlflow_tags.COST_PREFIX)}
+    sent, recorded = {**_parse_run(record.key, run).results, **sent_costs}, {**record.results, **costs}
+    return all(name in recorded and _same(value, recorded[name]) for name, value in sent.items())
 
 
-def _same(one: float, other: float) -> bool:
-    return one == other or (math.isnan(one) and math.isnan(other))
+def _same(first: float, second: float) -> bool:
+    return first == second or (math.isnan(first) and math.isnan(second))
 
 
 def _log_metrics(client: Any, run_id: str, record: Record, points: Iterable[MetricPoint]) -> None:

@@ -28,8 +28,8 @@ OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", "harness.flag.")
 _FLAG_PREFIX = "harness.flag."
 
 
-def run_tags(record: Record, stamp: str, forgotten: int) -> dict[str, str]:
-    told = {
+def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
+    tags = {
         "harness.kind": record.kind,
         _STATE_TAG: record.state,
         _DIGEST_TAG: _digest(record.state, record.results, record.flags),
@@ -37,19 +37,19 @@ def run_tags(record: Record, stamp: str, forgotten: int) -> dict[str, str]:
         "harness.commit": record.commit,
         "harness.code": record.code,
         STARTED_TAG: repr(record.started_unix_s),
-        "harness.forgotten": str(forgotten),
+        "harness.forgotten": str(drop_count),
         "harness.stamp": stamp,
     }
-    told.update({f"{_FLAG_PREFIX}{flag}": str(value).lower() for flag, value in record.flags.items()})
+    tags.update({f"{_FLAG_PREFIX}{flag}": str(value).lower() for flag, value in record.flags.items()})
     if record.selection:
-        told["harness.selection"] = ", ".join(f"{what}={value}" for what, value in record.selection.items())[:4900]
+        tags["harness.selection"] = ", ".join(f"{what}={value}" for what, value in record.selection.items())[:4900]
     if record.error:
-        told["harness.error"] = record.error[:4900]
-    return told
+        tags["harness.error"] = record.error[:4900]
+    return tags
 
 
 def parse_mlflow_run(
-    key: str, run_id: str, experiment: str, told: Mapping[str, str], metrics: Mapping[str, float]
+    key: str, run_id: str, experiment: str, tags: Mapping[str, str], metrics: Mapping[str, float]
 ) -> TrackedRun:
     """Convert the tags and the last metrics of a run in MLflow to the form in which reports use them."""
     results = {
@@ -58,11 +58,11 @@ def parse_mlflow_run(
         if metric.startswith(RESULT_PREFIX)
     }
     flags = {
-        tag.removeprefix(_FLAG_PREFIX): value == "true" for tag, value in told.items() if tag.startswith(_FLAG_PREFIX)
+        tag.removeprefix(_FLAG_PREFIX): value == "true" for tag, value in tags.items() if tag.startswith(_FLAG_PREFIX)
     }
-    state, stamp = told.get(_STATE_TAG, "running"), told.get("harness.stamp", "")
-    intact = told.get(_DIGEST_TAG) == _digest(state, results, flags)
-    return TrackedRun(key, run_id, state, stamp, results, flags, dict(told), experiment, intact)
+    state, stamp = tags.get(_STATE_TAG, "running"), tags.get("harness.stamp", "")
+    intact = tags.get(_DIGEST_TAG) == _digest(state, results, flags)
+    return TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, intact)
 
 
 def _restore_infinity(value: float) -> float:
@@ -76,14 +76,14 @@ def _digest(state: str, results: Mapping[str, float], flags: Mapping[str, bool])
     return hashlib.sha256(repr((state, numbers, sorted(flags.items()))).encode()).hexdigest()[:16]
 
 
-def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], began: float | None) -> str | None:
+def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], start_time: float | None) -> str | None:
     """Choose one of several MLflow runs with the same key, given their ids and tags, and return its id.
 
     If two processes have sent the same run at the same time, MLflow may contain it twice. If two copies of a run have
     the same start time, the copy with the smaller id is chosen.
     """
-    if began is not None:
-        return min((run for run, told in runs if told.get(STARTED_TAG) == repr(began)), default=None)
+    if start_time is not None:
+        return min((run for run, tags in runs if tags.get(STARTED_TAG) == repr(start_time)), default=None)
 
     def place(run: tuple[str, Mapping[str, str]]) -> tuple[bool, float, str]:
         return run[1].get(_STATE_TAG) not in FINISHED_STATES, -float(run[1].get(STARTED_TAG, 0.0)), run[0]

@@ -28,7 +28,7 @@ class Results(Protocol):
     def record(self, key: str) -> Record | None:
         """Return the record of a run; None if it does not exist or cannot be read.
 
-        The function `sync` has already warned the user about records that cannot be read.
+        The function `sync_runs` has already warned the user about records that cannot be read.
         """
         ...
 
@@ -66,7 +66,7 @@ class LiveResults:
     ) -> None:
         self._store = store
         self._runs = runs
-        self._seen: dict[str, TrackedRun | None] = dict(known or {})
+        self._looked_up: dict[str, TrackedRun | None] = dict(known or {})
 
     @property
     def uri(self) -> str:
@@ -74,12 +74,12 @@ class LiveResults:
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = list(dict.fromkeys(keys))
-        unseen = [key for key in requested if key not in self._seen]
+        unseen = [key for key in requested if key not in self._looked_up]
         if unseen:
-            began = None if self._runs is None else self._runs.start_times(unseen)
-            found = self._store.find(unseen if began is None else began, began)
-            self._seen.update({key: found.get(key) for key in unseen})
-        return {key: stored for key in requested if (stored := self._seen[key]) is not None}
+            start_times = None if self._runs is None else self._runs.start_times(unseen)
+            tracked = self._store.find(unseen if start_times is None else start_times, start_times)
+            self._looked_up.update({key: tracked.get(key) for key in unseen})
+        return {key: stored for key in requested if (stored := self._looked_up[key]) is not None}
 
     def record(self, key: str) -> Record | None:
         with suppress(OSError, RecordError):

@@ -36,7 +36,7 @@ _NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSO
 class ResultsFile:
     """The results in an exported file. The data of each run is parsed when it is first requested.
 
-    Because anybody may have made the file, commands read it through `run_limited`, which limits the memory.
+    Because anybody may have made the file, commands read it through `run_with_memory_limit`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -55,16 +55,18 @@ class ResultsFile:
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = {key: self._part(key, "stored") for key in keys}
-        return {key: self._as(TrackedRun, key, "stored", told) for key, told in requested.items() if told is not None}
+        return {
+            key: self._convert(TrackedRun, key, "stored", data) for key, data in requested.items() if data is not None
+        }
 
     def record(self, key: str) -> Record | None:
-        told = self._part(key, "record")
-        return None if told is None else self._as(Record, key, "record", told)
+        data = self._part(key, "record")
+        return None if data is None else self._convert(Record, key, "record", data)
 
     def curve(self, key: str) -> list[MetricPoint]:
-        told = self._part(key, "curve")
+        columns = self._part(key, "curve")
         try:
-            return [] if told is None else list(_points(told))
+            return [] if columns is None else list(_points(columns))
         except (LookupError, TypeError, ValueError, AttributeError):
             raise ConfigError(
                 f"{display_path(self._path)}: runs.{key}.curve: is not a curve; export the results again"
@@ -76,9 +78,9 @@ class ResultsFile:
     def _part(self, key: str, part: str) -> Any:
         return self._runs.get(key, {}).get(part)
 
-    def _as(self, cls: type[Any], key: str, part: str, told: object) -> Any:
+    def _convert(self, cls: type[Any], key: str, part: str, data: object) -> Any:
         try:
-            return from_dict(cls, told)
+            return from_dict(cls, data)
         except StructureError as error:
             raise ConfigError(
                 f"{display_path(self._path)}: runs.{key}.{part}.{error}; export the results again"
@@ -91,8 +93,8 @@ def write_results_file(path: Path, results: Results, keys: Iterable[str], commit
     Return how many runs were written.
     """
     requested = sorted(set(keys))
-    found = results.find(requested)
-    runs = {key: run for key in requested if (run := _export_run(key, found.get(key), results))}
+    tracked = results.find(requested)
+    runs = {key: run for key in requested if (run := _export_run(key, tracked.get(key), results))}
     head = {"form": FORMAT_VERSION, "commit": commit, "uri": _public_uri(results.uri)}
 
     def write(file: BinaryIO) -> None:
@@ -119,15 +121,15 @@ def _public_uri(uri: str) -> str:
 def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[str, Any]:
     """Return everything that is known about a run, except for tags, which only users of MLflow's web interface need."""
     record, points = results.record(key), results.curve(key)
-    told: dict[str, Any] = {}
+    parts: dict[str, Any] = {}
     if stored is not None:
-        told["stored"] = {**asdict(stored), "labels": {}, "stamp": ""}
-        del told["stored"]["intact"]  # `intact` is redundant, because the file contains a hash of the run's data
+        parts["stored"] = {**asdict(stored), "labels": {}, "stamp": ""}
+        del parts["stored"]["intact"]  # `intact` is redundant, because the file contains a hash of the run's data
     if record is not None:
-        told["record"] = asdict(record)
+        parts["record"] = asdict(record)
     if points:
-        told["curve"] = _columns(points)
-    return {part: _encode_non_finite(value) for part, value in told.items()}
+        parts["curve"] = _columns(points)
+    return {part: _encode_non_finite(value) for part, value in parts.items()}
 
 
 def _columns(points: list[MetricPoint]) -> dict[str, Any]:
@@ -143,10 +145,10 @@ def _columns(points: list[MetricPoint]) -> dict[str, Any]:
 def _points(columns: dict[str, Any]) -> Iterator[MetricPoint]:
     metrics = columns["metrics"]
     for row, (time_unix_ms, step) in enumerate(zip(columns["time_unix_ms"], columns["step"], strict=True)):
-        told = {name: values[row] for name, values in metrics.items() if values[row] is not None}
-        if not all(isinstance(number, int | float) for number in (time_unix_ms, step, *told.values())):
+        reported = {name: values[row] for name, values in metrics.items() if values[row] is not None}
+        if not all(isinstance(number, int | float) for number in (time_unix_ms, step, *reported.values())):
             raise TypeError("a curve has a value that is not a number")
-        yield MetricPoint(time_unix_ms, step, told)
+        yield MetricPoint(time_unix_ms, step, reported)
 
 
 def _encode_non_finite(value: Any) -> Any:
@@ -160,8 +162,8 @@ def _encode_non_finite(value: Any) -> Any:
     return value
 
 
-def _decode_non_finite(told: dict[str, Any]) -> Any:
-    return float(told[_NOT_FINITE]) if told.keys() == {_NOT_FINITE} else told
+def _decode_non_finite(mapping: dict[str, Any]) -> Any:
+    return float(mapping[_NOT_FINITE]) if mapping.keys() == {_NOT_FINITE} else mapping
 
 
 def _json(value: Any) -> str:
@@ -183,7 +185,8 @@ def _read_checked(path: Path) -> dict[str, Any]:
         raise ConfigError(f"{where} is not a results file; `harness export-results` writes one")
     if raw["form"] != FORMAT_VERSION:
         raise ConfigError(
-            f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION}; use the version that wrote it"
+            f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"
+            " use the version that wrote it"
         )
     for name in _HEADER_FIELDS:
         if not isinstance(raw.get(name), dict if name == "runs" else int if name == "form" else str):

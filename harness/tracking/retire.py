@@ -16,7 +16,7 @@ def retire_run(runs: RunsFolder, key: str, reason: str) -> list[Record]:
     """Retire a run, and all runs that evaluate it or compare it with other candidates; return their new records."""
     if runs.read(key) is None:
         raise ConfigError(f"there is no run {key} in {runs.path}")
-    records = [record for one in runs.keys() if (record := _read_if_valid(runs, one)) is not None]  # noqa: SIM118
+    records = [record for other_key in runs.keys() if (record := _read_if_valid(runs, other_key)) is not None]  # noqa: SIM118
     chosen = [record for record in records if record.key == key or key in _input_keys(record)]
     retired = [replace(record, state="retired", error=reason) for record in chosen]
     try:

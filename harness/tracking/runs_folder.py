@@ -91,11 +91,11 @@ class RunsFolder:
         `warn` is called with a message for each invalid record. Reports need the start times of thousands of runs, for
         which `read` would take seconds.
         """
-        found = {}
+        times = {}
         for key in keys:
             path = self.record_file(key)
             try:
-                found[key] = float(json.loads(path.read_bytes())["started_unix_s"])
+                times[key] = float(json.loads(path.read_bytes())["started_unix_s"])
             except FileNotFoundError:
                 continue
             except PermissionError:
@@ -104,7 +104,7 @@ class RunsFolder:
                 warn(f"{path} cannot be read at the moment ({error.strerror}); its run is left out")
             except (LookupError, RecursionError, TypeError, ValueError):
                 warn(f"{path} is not a valid record; delete its folder to run it again")
-        return found
+        return times
 
     def write(self, record: Record) -> None:
         """Write the record of a run on which no process works: an imported encoder, or a discarded run."""
@@ -118,12 +118,14 @@ class RunsFolder:
         return sorted(name for name in names if os.path.exists(self.record_file(name)))
 
 
-def last_attempt_folder(base: Path) -> Path:
+def last_attempt_folder(run_folder: Path) -> Path:
     """Return the folder of the last attempt at a run, or the folder of the run itself if it contains no attempt."""
     try:
-        return max((path for path in base.iterdir() if attempt_number(path)), key=attempt_number, default=base)
+        return max(
+            (path for path in run_folder.iterdir() if attempt_number(path)), key=attempt_number, default=run_folder
+        )
     except (FileNotFoundError, NotADirectoryError, PermissionError):
-        return base  # the caller gets the same error when it opens a file in this folder
+        return run_folder  # the caller gets the same error when it opens a file in this folder
 
 
 def attempt_number(folder: Path) -> int:

@@ -46,7 +46,7 @@ class TrackingStore(Protocol):
 
     uri: str
 
-    def experiment(self) -> str:
+    def experiment_id(self) -> str:
         """Return the id of the MLflow experiment that contains the runs, and create the experiment if necessary."""
         ...
 
@@ -54,19 +54,19 @@ class TrackingStore(Protocol):
         """Return a text that changes with every write to the store; None if only a query could tell."""
         ...
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
+    def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         """Return the requested runs that exist, by key.
 
         Args:
             keys: the keys of the requested runs.
-            began: the start time of each run in Unix seconds. If `began` is None and several runs have the same key,
+            start_times: the start time of each run in Unix seconds. Without it, if several runs have the same key,
                 the latest finished run is preferred.
 
         """
         ...
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
         """Create the MLflow run that belongs to a record, or add missing data to this run if it exists.
 
@@ -75,16 +75,16 @@ class TrackingStore(Protocol):
             points: all valid metrics that the run has reported.
             stamp: a text that changes with the record and the metrics, so that unchanged runs need not be sent again.
             labels: tags by which users can find the run.
-            forgotten: how many times earlier metrics were marked as invalid. If `forgotten` differs from the previous
+            drop_count: how many times earlier metrics were marked as invalid. If `drop_count` differs from the previous
                 call, the metrics that MLflow has for this run are removed first.
 
         """
         ...
 
-    def label(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
         """Add tags to a run that `find` has returned."""
         ...
 
-    def forget(self, record: Record) -> None:
+    def delete(self, record: Record) -> None:
         """Remove the MLflow run that belongs to a record."""
         ...

@@ -22,18 +22,18 @@ def run_stamp(runs: RunsFolder, key: str) -> str:
     return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}{stopped}"
 
 
-def merge_labels(key: str, known: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
-    """Append the labels in `own` to the stored ones, because a run can belong to several tables and cells.
+def merge_labels(key: str, stored_labels: Mapping[str, str], new_labels: Mapping[str, str]) -> dict[str, str]:
+    """Append the labels in `new_labels` to the stored ones, because a run can belong to several tables and cells.
 
     The name of a run does not change, except if it contains the run's key, because no table had named the run yet.
     """
-    joined = {
-        name: ",".join(dict.fromkeys([*filter(None, known.get(name, "").split(",")), *value.split(",")]))
-        for name, value in own.items()
+    merged = {
+        name: ",".join(dict.fromkeys([*filter(None, stored_labels.get(name, "").split(",")), *value.split(",")]))
+        for name, value in new_labels.items()
     }
-    if NAME_TAG in own:
-        joined[NAME_TAG] = own[NAME_TAG] if key in known.get(NAME_TAG, key) else known[NAME_TAG]
-    return joined
+    if NAME_TAG in new_labels:
+        merged[NAME_TAG] = new_labels[NAME_TAG] if key in stored_labels.get(NAME_TAG, key) else stored_labels[NAME_TAG]
+    return merged
 
 
 def _as_sent(record: Record, points: list[MetricPoint], stamp: str) -> Record:
@@ -66,24 +66,24 @@ def sync_runs(
         unchanged: gets the runs that were up to date in MLflow, so that a report need not ask again.
 
     """
-    began = runs.start_times(keys, warn)
-    stored = store.find(began, began)
-    changed, mended = [], []
-    for key in began:
-        own = merge_labels(key, stored[key].labels if key in stored else {}, (labels or {}).get(key, {}))
+    start_times = runs.start_times(keys, warn)
+    stored = store.find(start_times, start_times)
+    changed, corrected = [], []
+    for key in start_times:
+        run_labels = merge_labels(key, stored[key].labels if key in stored else {}, (labels or {}).get(key, {}))
         stamp = run_stamp(runs, key)
         if not rebuild and key in stored and stored[key].stamp == stamp:
             if stored[key].intact:
-                if not own.items() <= stored[key].labels.items():
-                    store.label(stored[key], own)
+                if not run_labels.items() <= stored[key].labels.items():
+                    store.add_labels(stored[key], run_labels)
                     changed.append(key)
                 elif unchanged is not None:
                     unchanged[key] = stored[key]
                 continue
-            mended.append(key)
+            corrected.append(key)
         try:
             record = runs.read(key)
-            points, forgotten = MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()
+            points, drop_count = MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()
         except RecordError as error:
             warn(str(error))
             continue
@@ -92,9 +92,9 @@ def sync_runs(
             continue
         assert record is not None, "the file of the record existed a moment ago"
         if rebuild:
-            store.forget(record)
-        store.put(_as_sent(record, points, stamp), points, stamp, own, forgotten)
+            store.delete(record)
+        store.put(_as_sent(record, points, stamp), points, stamp, run_labels, drop_count)
         changed.append(key)
-    if mended:
-        warn(f"MLflow differed from the records of {', '.join(mended)}; it has been corrected")
+    if corrected:
+        warn(f"MLflow differed from the records of {', '.join(corrected)}; it has been corrected")
     return changed

@@ -67,8 +67,8 @@ def sync_cached(
     if sent:
         # Sending has made a new revision. Confirming a few runs now saves the next report the import of MLflow.
         revision, confirmed, reused = store.revision(), frozenset(), reused | answers
-        began = runs.start_times(sent if many or revision is None else [*reused, *sent])
-        answers = store.find(began, began)
+        start_times = runs.start_times(sent if many or revision is None else [*reused, *sent])
+        answers = store.find(start_times, start_times)
 
     current = reused | answers
     finished = {key: run for key, run in current.items() if run.state in FINISHED_STATES}
@@ -87,8 +87,8 @@ def _is_current(runs: RunsFolder, stored: TrackedRun, labels: Mapping[str, Mappi
         stamp = run_stamp(runs, stored.key)
     except OSError:  # `sync_runs` deals with runs that are deleted or unreadable
         return False
-    own = merge_labels(stored.key, stored.labels, labels.get(stored.key, {}))
-    return stored.intact and stored.stamp == stamp and own.items() <= stored.labels.items()
+    run_labels = merge_labels(stored.key, stored.labels, labels.get(stored.key, {}))
+    return stored.intact and stored.stamp == stamp and run_labels.items() <= stored.labels.items()
 
 
 def _has_latest(store: TrackingStore, cached: Mapping[str, TrackedRun]) -> bool:
@@ -97,8 +97,8 @@ def _has_latest(store: TrackingStore, cached: Mapping[str, TrackedRun]) -> bool:
     Another server lacks this run, and so does a server that was emptied or restored from an older backup.
     """
     latest = max(cached.values(), key=lambda stored: int(stored.stamp.split(":")[1]))
-    found = store.find([latest.key], {latest.key: float(latest.labels[STARTED_TAG])}).get(latest.key)
-    return found is not None and (found.run_id, found.stamp) == (latest.run_id, latest.stamp)
+    tracked = store.find([latest.key], {latest.key: float(latest.labels[STARTED_TAG])}).get(latest.key)
+    return tracked is not None and (tracked.run_id, tracked.stamp) == (latest.run_id, latest.stamp)
 
 
 def _read_cache(file: Path) -> _Cache:

@@ -81,7 +81,8 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
         "from pathlib import Path\n"
         "from harness.core.limited_process import run_with_memory_limit\n"
         "from tests.core.test_limited_process import wait_for_ever\n"
-        f"if __name__ == '__main__':\n    run_limited(wait_for_ever, Path({str(told)!r}), limit_bytes=10**9, files='x')\n"
+        "if __name__ == '__main__':\n"
+        f"    run_with_memory_limit(wait_for_ever, Path({str(told)!r}), limit_bytes=10**9, files='x')\n"
     )
     with Child([sys.executable, script], env=os.environ | python_path(os.getcwd())) as parent:
         parent.until(lambda: told.exists() and told.read_text())

@@ -23,7 +23,7 @@ def begun(work: str, patience_seconds: float = 600.0, echo_seconds: float = 0.5)
     program = f"""
 import hashlib, time
 from harness.core import signals
-stop_signals.PATIENCE_SECONDS, stop_signals.ECHO_SECONDS = {patience_seconds}, {echo_seconds}
+stop_signals.GRACE_SECONDS, stop_signals.DUPLICATE_SIGNAL_SECONDS = {patience_seconds}, {echo_seconds}
 with stop_signals.StopSignal() as held:
     print("working", flush=True)
     {work}

@@ -294,7 +294,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
     _check_all(expansion, LiveResults(store, None), world)
     first, second, third = (member.evaluation_key for member in expansion.members[:3])
     world |= {first: Told("retired", good.results), second: None, third: Told("done", dict.fromkeys(METRICS, 60.0))}
-    store.forget(_record(second, good, 0.0))
+    store.delete(_record(second, good, 0.0))
     for key in (first, third):
         told = world[key]
         assert told is not None

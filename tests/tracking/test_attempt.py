@@ -251,7 +251,7 @@ def test_storage_without_links_across_folders(start: Callable[..., Attempt], mon
 
 
 def test_fail_records_a_reason_only_for_interrupted_runs(runs: RunsFolder, start: Callable[..., Attempt]) -> None:
-    """Check that `record_failure` records a reason if no process works on a run, and never changes a run that has ended."""
+    """Check that `record_failure` gives an idle run a reason, and never changes a run that has ended."""
     record_failure(runs, "b" * 16, "nothing")
     assert runs.read("b" * 16) is None
     attempt = start()

@@ -27,16 +27,16 @@ class Flaky(MemoryStore):
         self.down, self.error = True, error or TrackingError("the server is down")
         self.asked = threading.Semaphore(0)
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
+    def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         self.asked.release()
         if self.down:
             raise self.error
-        return super().find(keys, began)
+        return super().find(keys, start_times)
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], forgotten: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
-        return super().put(record, points, stamp, labels, forgotten)
+        return super().put(record, points, stamp, labels, drop_count)
 
 
 def test_an_outage_is_reported_once(runs: RunsFolder, record: Make) -> None:

@@ -99,7 +99,7 @@ def test_the_clock_of_another_machine_does_not_matter(tmp_path: Path, clock: lis
 
 
 def test_a_guess_without_waiting(tmp_path: Path, clock: list[float]) -> None:
-    """Check that `seems_abandoned` trusts the age of a lease, but `is_abandoned` first watches the lease for some time."""
+    """Check that `seems_abandoned` trusts the age of a lease, but `is_abandoned` first watches it for a while."""
     elsewhere(tmp_path)
     before = (tmp_path / lease.LEASE_FILE).stat()
     assert not seems_abandoned(tmp_path)

@@ -40,7 +40,7 @@ def uri(tmp_path_factory: pytest.TempPathFactory, record: Make) -> str:
     for started in (1_000.0, 5_000.0):  # a second attempt of the same run
         store.put(record("e" * 16, started_unix_s=started, results={"x": started}), [], "1", {})
     store.put(record("f" * 16), [], "1", {})
-    store.forget(record("f" * 16))
+    store.delete(record("f" * 16))
     client = MlflowClient(uri)
     experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None

@@ -145,14 +145,16 @@ def test_filters_in_the_documentation(store: MlflowStore, uri: str, record: Make
     store.put(record("a" * 16, spec=spec, results={"linear_imagenet.top1": 70.5}), [], "1", labels)
     store.put(record("b" * 16, spec={}), [], "1", {"table.5a": "tau_0.9", "mlflow.runName": "table5a/tau_0.9"})
     for one in filters:
-        found = MlflowClient(uri).search_runs([store.experiment()], f"{one} AND tags.`harness.key` LIKE '%aa'")
+        found = MlflowClient(uri).search_runs([store.experiment_id()], f"{one} AND tags.`harness.key` LIKE '%aa'")
         assert [run.info.run_name for run in found] == ["table5b/byol/seed0/pretrain"], one
-        assert not MlflowClient(uri).search_runs([store.experiment()], f"{one} AND tags.`harness.key` LIKE '%bb'"), one
+        assert not MlflowClient(uri).search_runs([store.experiment_id()], f"{one} AND tags.`harness.key` LIKE '%bb'"), (
+            one
+        )
 
 
 def test_artifacts_are_kept_beside_the_database(store: MlflowStore, uri: str) -> None:
     """Check that files that users attach to runs are kept beside the database, and not in the working folder."""
-    kept = MlflowClient(uri).get_experiment(store.experiment()).artifact_location
+    kept = MlflowClient(uri).get_experiment(store.experiment_id()).artifact_location
     assert Path(kept) == Path(uri.removeprefix("sqlite:///")).parent / "artifacts"
 
 
@@ -194,7 +196,7 @@ def test_a_result_corrected_by_hand(store: MlflowStore, uri: str, record: Make, 
 def test_labelling_changes_only_the_tags(store: MlflowStore, uri: str, record: Make) -> None:
     """Check that adding a run to a second table changes only the run's tags in MLflow."""
     put = store.put(record("9" * 16), POINTS, "1", {"table.5a": "tau_0.99"})
-    store.label(put, {"table.5b": "byol"})
+    store.add_labels(put, {"table.5b": "byol"})
     stored = store.find(["9" * 16])["9" * 16]
     assert (stored.labels["table.5a"], stored.labels["table.5b"]) == ("tau_0.99", "byol")
     assert (stored.run_id, stored.stamp, stored.results) == (put.run_id, "1", put.results)
@@ -242,7 +244,7 @@ def test_outdated_points_of_another_sweep_are_removed(
         return create(self, experiment, start_time=start_time, **told)
 
     monkeypatch.setattr(MlflowClient, "create_run", after_the_other)
-    store.put(record(key), POINTS, "1", {}, forgotten=1)
+    store.put(record(key), POINTS, "1", {}, drop_count=1)
     assert _history(uri, key, "pretrain.loss") == [(1_000, 10, 4.0), (2_000, 20, 3.0)]
 
 

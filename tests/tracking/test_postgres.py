@@ -142,8 +142,8 @@ def test_a_new_run_rejects_outdated_points_at_once(
 
     monkeypatch.setattr(mlflow_store, "_log_metrics", late)
     with suppress(TrackingError):  # another sweep may have deleted the run in MLflow
-        store.put(running, now, "2", {}, forgotten=1)
-    store.put(running, now, "2", {}, forgotten=1)
+        store.put(running, now, "2", {}, drop_count=1)
+    store.put(running, now, "2", {}, drop_count=1)
     client = MlflowClient(postgres.uri)
     experiment = client.get_experiment_by_name(EXPERIMENT_NAME).experiment_id
     (run,) = client.search_runs([experiment], f"tags.`harness.key` = '{key}'")

@@ -23,10 +23,10 @@ class Counting(MemoryStore):
         super().__init__()
         self.asked: list[list[str]] = []
 
-    def find(self, keys: Iterable[str], began: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
+    def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         wanted = list(keys)
         self.asked.append(wanted)
-        return super().find(wanted, began)
+        return super().find(wanted, start_times)
 
 
 def test_each_run_is_read_once_per_report(record: Make) -> None:
@@ -57,7 +57,7 @@ def test_records_and_curves_come_from_the_folder_of_runs(runs: RunsFolder, recor
 
 
 def test_damaged_files_do_not_stop_the_report(runs: RunsFolder, record: Make) -> None:
-    """Check that a report is still written if files of a run are damaged, and that `sync_runs` warns about these files."""
+    """Check that a report is still written if files of a run are damaged, and that `sync_runs` warns about them."""
     runs.write(record(A))
     (runs.attempt_folder(A) / "spool.jsonl").write_text("nonsense\n")
     said: list[str] = []

@@ -176,7 +176,7 @@ class Curve(LiveResults):
     def __init__(self, points: list[MetricPoint]) -> None:
         super().__init__(MemoryStore(), RunsFolder(Path("nowhere")))
         self._points = points
-        self._seen = {A: TrackedRun(A, "run", "done", "")}
+        self._looked_up = {A: TrackedRun(A, "run", "done", "")}
 
     def curve(self, _key: str) -> list[MetricPoint]:
         return self._points

@@ -27,7 +27,7 @@ KEYS = A, B, C = [letter * 16 for letter in "abc"]
 @pytest.fixture(scope="module")
 def empty(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("empty") / "mlflow.db"
-    MlflowStore(f"sqlite:///{path}").experiment()
+    MlflowStore(f"sqlite:///{path}").experiment_id()
     return path
 
 
