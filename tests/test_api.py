@@ -92,7 +92,7 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
     flowers = open_dataset("flowers-stand-in", tmp_path)
     network = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER)
     store = FeatureCache(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
-    store.keep("valid")
+    store.prepare("valid")
     beton = Beton(flowers.beton_path("valid"))
     photos = [Image.open(io.BytesIO(beton.image(int(position)).tobytes())) for position in flowers.positions("valid")]
     assert len({photo.size for photo in photos}) > 1

@@ -83,10 +83,10 @@ def _comparison_row(metric: Metric, first: Collection[float], second: Collection
 
     means = mean(first), mean(second)
     interval = welch_interval(first, second)
-    ends = [metric.text(end) for end in interval or ()]
+    ends = [metric.format_value(end) for end in interval or ()]
     return [
         *map(metric.text, means),
-        metric.text(means[1] - means[0]),
+        metric.format_value(means[1] - means[0]),
         f"{ends[0]} to {ends[1]}" if ends else "-",
         f"{len(first)}, {len(second)}",
     ]

@@ -59,7 +59,7 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
     from harness.data.storage.dataset_names import is_generated  # noqa: PLC0415  # imports readers and numpy
 
-    pretrained = {run.dataset for run in plan.missing if run.spec.pretrains}
+    pretrained = {run.dataset for run in plan.missing if run.spec.is_pretraining}
     absent = inventory.find_missing_datasets(wanted, site.data)
     stand_ins = {name for name in counted if is_generated(name)}
     prepare_command.generate_missing_datasets(stand_ins | wanted - (absent.keys() - pretrained), site.data, print_line)

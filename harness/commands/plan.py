@@ -324,7 +324,7 @@ def _totals_line(plan: Plan) -> str:
 
 def _count_kinds(plan: Plan) -> tuple[int, int]:
     """Return the number of pretrainings and the number of evaluations in a plan."""
-    evaluations = sum(not run.spec.pretrains for run in plan.runs)
+    evaluations = sum(not run.spec.is_pretraining for run in plan.runs)
     return len(plan.runs) - evaluations, evaluations
 
 

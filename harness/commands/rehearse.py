@@ -109,7 +109,7 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
         file.unlink(missing_ok=True)
     for key, subject in plan.subjects.items():
         encoder = real.attempt_folder(key) / "encoder.safetensors"
-        if subject.imported and encoder.exists():
+        if subject.is_imported and encoder.exists():
             site.runs.attempt_folder(key).mkdir(parents=True)
             (site.runs.attempt_folder(key) / encoder.name).symlink_to(encoder)
     return plan_runs(short, profile, site, measured=False)

@@ -165,7 +165,7 @@ def _update_search(options: SweepOptions, fields: Mapping[str, Any]) -> str:
         write_json(stopped_trainings_path(name, options.profile), begun)
     # new combinations depend on the results of all earlier ones, so an interrupted search finishes those first
     plan = plan_runs([expand_table(name, options.profile)], options.profile, read_site(), measured=False)
-    if not any(run.spec.pretrains for run in plan.missing):
+    if not any(run.spec.is_pretraining for run in plan.missing):
         _add_trials(name, options.profile)
     return name
 
@@ -247,9 +247,9 @@ def _gpu_hours(expansion: ExpandedTable, profile: str) -> float:
     """Return the cost of all runs of a search; of a training that was stopped, only the cost of its updates so far."""
     hours, stopped = 0.0, expansion.stopped_trainings
     for run in plan_runs([replace(expansion, stopped_trainings={})], profile, read_site()).runs:
-        trained = run.key if run.spec.pretrains else subject_key(run.spec)
+        trained = run.key if run.spec.is_pretraining else subject_key(run.spec)
         done = stopped.get(trained or "")
-        share = 1.0 if done is None else done / run.spec.updates if run.spec.pretrains else 0.0
+        share = 1.0 if done is None else done / run.spec.updates if run.spec.is_pretraining else 0.0
         hours += share * run.cost.device_hours
     return hours
 

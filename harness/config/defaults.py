@@ -49,6 +49,6 @@ def with_derived_settings(config: LayeredConfig, placeholders: Mapping[str, Any]
         if not isinstance(name, str) or name not in DATASETS:
             problem = unknown_name_message(name, DATASETS, "dataset")
             raise ConfigError(f"{config.where('data.dataset')}: data.dataset: {problem}")
-        for fact, value in DATASETS[name].identity().items():
+        for fact, value in DATASETS[name].spec_fields().items():
             config.add(f"data.{fact}", value)
     return config

@@ -67,7 +67,7 @@ def expand_table_file(
     )
     if cell is None and context.profiles[0][0].untrained and needs_baseline:
         untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
-        if untrained[0].evaluation.baseline:
+        if untrained[0].evaluation.has_untrained_baseline:
             names, members = [*names, UNTRAINED_CELL], members + untrained
     seeds_declared = max(declared_cell.seeds or len(context.table.seeds) for declared_cell in cells)
     is_sweep, profile_file = isinstance(document, SweepDocument), context.profiles[0][0]
@@ -105,14 +105,14 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
         remedy = "leave out seeds_of, or name another evaluation"
         raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
     for seed in seeds[: cell.seeds]:
-        subject = encoder.seeded(0 if seeds_vary_evaluation else seed)
+        subject = encoder.with_seed(0 if seeds_vary_evaluation else seed)
         key = run_key(subject)
         final_run: RunSpec
         candidates: tuple[RunSpec, ...] = ()
         if evaluation is None:
             final_run = _training_as_evaluation(subject, cell)
         else:
-            final_run, candidates = evaluation.of(key, seed if seeds_vary_evaluation or cell.imported else 0)
+            final_run, candidates = evaluation.runs_for(key, seed if seeds_vary_evaluation or cell.imported else 0)
         yield CellReplicate(
             table=context.table.table,
             cell=cell.name,

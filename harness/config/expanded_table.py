@@ -128,7 +128,7 @@ class ExpandedTable:
         needed = (member for member in self.members if member.subject_key not in self.stopped_trainings)
         specs = {key: spec for member in needed for key, spec in member.specs.items()}
         runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
-        return dict(sorted(runs, key=lambda run: not run[1].pretrains))
+        return dict(sorted(runs, key=lambda run: not run[1].is_pretraining))
 
     def subjects(self) -> dict[str, EncoderSpec]:
         return {member.subject_key: member.subject for member in self.members}

@@ -146,7 +146,7 @@ def apply_profile(
         if not _applies(conversion, unchanged):
             tuned.add(key)
         value = config.get(key)
-        if key == "data.dataset" and value in DATASETS and DATASETS[value].own:
+        if key == "data.dataset" and value in DATASETS and DATASETS[value].is_own:
             continue  # profiles replace the paper's datasets, but not a dataset of the user
         if value is not None or conversion.value is not None:
             config.set(key, _convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)

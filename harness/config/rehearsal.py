@@ -26,9 +26,9 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
     def shorten(member: CellReplicate) -> CellReplicate:
-        subject = subjects.setdefault(_rehearsal_signature(member.subject), member.subject.shortened())
+        subject = subjects.setdefault(_rehearsal_signature(member.subject), member.subject.for_rehearsal())
         key = run_key(subject)
-        evaluation, candidates = member.evaluation.shortened(), member.candidates
+        evaluation, candidates = member.evaluation.for_rehearsal(), member.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
         if member.evaluation_key != member.subject_key:
             signatures = [_rehearsal_signature(run) for run in (member.evaluation, *candidates[:1])]
@@ -82,7 +82,7 @@ def _short_evaluation(
 
     An evaluation that chooses the best of several candidates keeps only the first and the last candidate.
     """
-    short = replace_settings(evaluation.shortened(), subject=subject)
+    short = replace_settings(evaluation.for_rehearsal(), subject=subject)
     ends = dict.fromkeys((candidates[0], candidates[-1])) if candidates else ()
     kept = tuple(replace_settings(run.shortened(), subject=subject) for run in ends)
     return (replace_settings(short, candidates=tuple(map(run_key, kept))) if kept else short), kept

@@ -47,7 +47,7 @@ class RequiredThroughput:
 
 def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     """Return how many images/s the fastest unfinished pretraining needs; None without a prepared JPEG dataset."""
-    unfinished = [(run, run.images_per_s) for run in plan.missing if run.spec.pretrains]
+    unfinished = [(run, run.images_per_s) for run in plan.missing if run.spec.is_pretraining]
     names = {run.dataset for run, _ in unfinished}
     prepared = [open_dataset(name, site.data) for name in names if (site.data / name / "manifest.json").exists()]
     files = {dataset.manifest.dataset: dataset for dataset in prepared if dataset.manifest.encoding == "jpeg"}

@@ -66,5 +66,5 @@ def _to_uint8_batches(images: Images) -> list[Tensor]:
     pixels = torch.as_tensor(images)
     if pixels.dtype == torch.uint8 and pixels.ndim == 4 and 3 in (pixels.shape[1], pixels.shape[3]):
         return [pixels if pixels.shape[3] == 3 else pixels.permute(0, 2, 3, 1)]
-    given = f"{str(pixels.dtype).removeprefix('torch.')} of shape {tuple(pixels.shape)}"
-    raise ValueError(f"images must be PIL images, or uint8 of shape (N, H, W, 3) or (N, 3, H, W), not {given}")
+    description = f"{str(pixels.dtype).removeprefix('torch.')} of shape {tuple(pixels.shape)}"
+    raise ValueError(f"images must be PIL images, or uint8 of shape (N, H, W, 3) or (N, 3, H, W), not {description}")

@@ -52,7 +52,7 @@ class LabelledFeatures:
     values: Tensor
     labels: Tensor
 
-    def joined(self, other: LabelledFeatures) -> LabelledFeatures:
+    def concatenate(self, other: LabelledFeatures) -> LabelledFeatures:
         """Return the features of these images, followed by the features in `other`."""
         return LabelledFeatures(torch.cat([self.values, other.values]), torch.cat([self.labels, other.labels]))
 
@@ -80,34 +80,34 @@ class FeatureCache:
         self._folder, self._size, self._ranks, self._note = folder, image_size, ranks, note
         self._encoder_sha256 = tensors_sha256(encoder.state_dict())
         self._encoder = encoder.to(self.device).eval().requires_grad_(False)
-        self._held: dict[str, LabelledFeatures] = {}
+        self._loaded: dict[str, LabelledFeatures] = {}
 
-    def keep(self, split: str) -> None:
+    def prepare(self, split: str) -> None:
         """Make sure that the features of a split are on disk and in the memory of the first process.
 
         Every process must call this method, because each computes the features of a part of the images. If a feature is
         not finite, every process raises NotFiniteError.
         """
-        if not broadcast_from_rank0(lambda: self._hold(split)):
-            computed = self._computed(split)
+        if not broadcast_from_rank0(lambda: self._load(split)):
+            computed = self._compute(split)
             if world_and_rank()[1] == 0:
                 self._write(split, computed)
-            if not broadcast_from_rank0(lambda: self._hold(split)):
+            if not broadcast_from_rank0(lambda: self._load(split)):
                 raise OSError(f"{self._path(split)} cannot be read just after it was written; check the disk")
         broken = broadcast_from_rank0(lambda: int((~torch.isfinite(self.read(split).values)).any(1).sum()))
         if broken:
             raise NonFiniteFeaturesError(self._path(split), broken)
 
     def read(self, split: str) -> LabelledFeatures:
-        """Return the features of a split, which `keep` has loaded into the memory of the first process."""
-        return self._held[split]
+        """Return the features of a split, which `prepare` has loaded into the memory of the first process."""
+        return self._loaded[split]
 
-    def _hold(self, split: str) -> bool:
+    def _load(self, split: str) -> bool:
         """Load the features of a split from the disk; return whether there was a valid file."""
-        kept = self._kept(split)
-        if kept is not None:
-            self._held[split] = LabelledFeatures(kept.values.to(self.device), kept.labels.to(self.device))
-        return kept is not None
+        cached = self._read_file(split)
+        if cached is not None:
+            self._loaded[split] = LabelledFeatures(cached.values.to(self.device), cached.labels.to(self.device))
+        return cached is not None
 
     def _facts(self, split: str) -> str:
         """Return everything that determines the cached features of a split, as JSON."""
@@ -128,7 +128,7 @@ class FeatureCache:
         digest = hashlib.sha256(self._facts(split).encode()).hexdigest()[:16]
         return self._folder / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
 
-    def _kept(self, split: str) -> LabelledFeatures | None:
+    def _read_file(self, split: str) -> LabelledFeatures | None:
         """Read the cached features of a split; return None if the file is missing or damaged.
 
         If the file is damaged, `note` is called with a message.
@@ -140,8 +140,8 @@ class FeatureCache:
             with safe_open(path, "pt") as file:
                 # copy the tensors, because they would become invalid if another process shortened the file
                 tensors = {name: file.get_tensor(name).clone() for name in ("values", "labels")}
-                noted = file.metadata() or {}
-            if noted.get("facts") == self._facts(split) and noted.get("sha256") == tensors_sha256(tensors):
+                metadata = file.metadata() or {}
+            if metadata.get("facts") == self._facts(split) and metadata.get("sha256") == tensors_sha256(tensors):
                 return LabelledFeatures(**tensors)
             problem = "its content is not as expected"
         except (SafetensorError, OSError) as error:
@@ -151,10 +151,10 @@ class FeatureCache:
 
     def _write(self, split: str, features: LabelledFeatures) -> None:
         tensors = {"values": features.values.cpu(), "labels": features.labels.cpu()}
-        noted = {"facts": self._facts(split), "sha256": tensors_sha256(tensors)}
-        write_durably(self._path(split), lambda file: file.write(save(tensors, noted)))
+        metadata = {"facts": self._facts(split), "sha256": tensors_sha256(tensors)}
+        write_durably(self._path(split), lambda file: file.write(save(tensors, metadata)))
 
-    def _computed(self, split: str) -> LabelledFeatures:
+    def _compute(self, split: str) -> LabelledFeatures:
         data, plan = self.dataset, self._ranks.plan
         indices, record = data.positions(split), data.facts.record
         rows = torch.arange(len(indices), device=self.device)[plan.rank :: plan.world]

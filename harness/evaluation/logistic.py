@@ -61,7 +61,7 @@ class LogisticEvaluation:
         self._metric = store.dataset.facts.metric
         self._store, self._solver, self._observer = store, solver, observer
         self._started, self._resumed_at = time.monotonic(), 0
-        self._unfinished: list[str] = []
+        self._unconverged: list[str] = []
         self._last: LogisticFit  # the fit on training and held-out images together
 
     def score(self, seal: Seal) -> EvaluationResult:
@@ -72,9 +72,9 @@ class LogisticEvaluation:
         best strength has been recorded. At any other time, unfinished work would be lost.
         """
         data = self.spec.data
-        record = broadcast_from_rank0(lambda: self._recorded(seal))
+        record = broadcast_from_rank0(lambda: self._resume_choice(seal))
         for split in (data.train, data.select):
-            self._store.keep(split)
+            self._store.prepare(split)
             broadcast_from_rank0(lambda: self._end_if_asked(self._resumed_at))
         broadcast_from_rank0(lambda: self._note_absent(data.select))
         if record is None:
@@ -84,8 +84,8 @@ class LogisticEvaluation:
         broadcast_from_rank0(lambda: self._end_if_asked(len(self.strengths)))
         if not broadcast_from_rank0(lambda: self._fit_on_all(self.strengths[self._candidates.index(chosen)])):
             raise NonFiniteWeightsError(self.total)
-        found = seal.open(chosen, self._tested)
-        return EvaluationResult({f"{self.spec.evaluation}.{name}": value for name, value in found.items()}, record)
+        metrics = seal.open(chosen, self._score_test_split)
+        return EvaluationResult({f"{self.spec.evaluation}.{name}": value for name, value in metrics.items()}, record)
 
     def _end_if_asked(self, done: int) -> None:
         if self._observer.stopping():
@@ -102,28 +102,28 @@ class LogisticEvaluation:
 
         def score(done: int) -> float | None:
             fit = next(fits)
-            found = self._found(fit, data.select) if _is_finite(fit) else {}
-            self._report_fit(fit, done, {f"{data.select}.{name}": value for name, value in found.items()})
-            return found.get(self._metric)
+            metrics = self._score_fit(fit, data.select) if _is_finite(fit) else {}
+            self._report_fit(fit, done, {f"{data.select}.{name}": value for name, value in metrics.items()})
+            return metrics.get(self._metric)
 
         # let the processes wait for each other after every fit, so that no process waits too long and gives up
         scores = tuple(broadcast_from_rank0(partial(score, done)) for done in range(1, self.total))[::-1]
-        if all(one is None for one in scores):
+        if all(value is None for value in scores):
             raise NonFiniteWeightsError(len(scores))
         return Selection(f"{self.spec.evaluation}.{data.select}.{self._metric}", self._candidates, scores)
 
-    def _recorded(self, seal: Seal) -> dict[str, object] | None:
+    def _resume_choice(self, seal: Seal) -> dict[str, object] | None:
         """Return the record in which an interrupted attempt has noted the best strength; None if there is no record.
 
         This method also tells the observer how many fits need not be repeated.
         """
-        known = seal.recorded()
-        if known is not None:
+        choice = seal.read_choice()
+        if choice is not None:
             self._resumed_at = len(self.strengths)
         self._observer.resumed(self._resumed_at)
-        if known is not None and known["candidates"] != list(self._candidates):
+        if choice is not None and choice["candidates"] != list(self._candidates):
             raise SealError("the recorded choice was made among other strengths; retire the run to choose again")
-        return known
+        return choice
 
     @property
     def _candidates(self) -> tuple[str, ...]:
@@ -131,38 +131,38 @@ class LogisticEvaluation:
 
     def _fits(self, strengths: Sequence[float], *splits: str) -> Iterator[LogisticFit]:
         """Yield a fit for each regularisation strength on the images of all `splits`, computed when it is requested."""
-        seen = reduce(LabelledFeatures.joined, [self._store.read(split) for split in splits])
-        yield from self._solver(seen.values, seen.labels, self._store.dataset.classes, strengths)
+        features = reduce(LabelledFeatures.concatenate, [self._store.read(split) for split in splits])
+        yield from self._solver(features.values, features.labels, self._store.dataset.classes, strengths)
 
     def _fit_on_all(self, strength: float) -> bool:
         """Fit a classifier on the training and held-out images together; return whether its weights are finite."""
         (self._last,) = self._fits([strength], self.spec.data.train, self.spec.data.select)
         self._report_fit(self._last, self.total, {})
-        if self._unfinished:
-            unfinished = f"{len(self._unfinished)} of {self.total - self._resumed_at} fits"
-            self._observer.note(f"{unfinished} did not converge: {', '.join(self._unfinished)}")
+        if self._unconverged:
+            unfinished = f"{len(self._unconverged)} of {self.total - self._resumed_at} fits"
+            self._observer.note(f"{unfinished} did not converge: {', '.join(self._unconverged)}")
         return _is_finite(self._last)
 
-    def _tested(self) -> dict[str, float]:
+    def _score_test_split(self) -> dict[str, float]:
         test = self.spec.data.test
-        self._store.keep(test)
+        self._store.prepare(test)
         broadcast_from_rank0(lambda: self._note_absent(test))
-        return broadcast_from_rank0(lambda: self._found(self._last, test))
+        return broadcast_from_rank0(lambda: self._score_fit(self._last, test))
 
-    def _found(self, fit: LogisticFit, split: str) -> dict[str, float]:
+    def _score_fit(self, fit: LogisticFit, split: str) -> dict[str, float]:
         """Return the metrics of a fitted classifier on a split."""
-        seen, data = self._store.read(split), self._store.dataset
-        tally = classification.new_tally(data.facts.record, 1, len(seen.labels), data.classes, self._store.device)
-        for rows in torch.arange(len(seen.labels), device=self._store.device).split(SCORE_BATCH):
-            logits = seen.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
-            tally.add(rows, logits[None], seen.labels[rows])
-        (found,) = tally.results()
-        return found
+        features, data = self._store.read(split), self._store.dataset
+        tally = classification.new_tally(data.facts.record, 1, len(features.labels), data.classes, self._store.device)
+        for rows in torch.arange(len(features.labels), device=self._store.device).split(SCORE_BATCH):
+            logits = features.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
+            tally.add(rows, logits[None], features.labels[rows])
+        (metrics,) = tally.results()
+        return metrics
 
     def _report_fit(self, fit: LogisticFit, done: int, scores: dict[str, float]) -> None:
         """Report the metrics of a finished fit, and the progress, to the observer."""
         if not fit.converged:
-            self._unfinished.append(_candidate_name(fit.strength))
+            self._unconverged.append(_candidate_name(fit.strength))
         numbers = {"lambda": fit.strength, "iterations": float(fit.iterations), "objective": fit.objective, **scores}
         finite = {f"logistic.{name}": value for name, value in numbers.items() if math.isfinite(value)}
         self._observer.report(done, finite)
@@ -172,15 +172,15 @@ class LogisticEvaluation:
     def _note_absent(self, split: str) -> None:
         """Tell the observer how many classes have no image in a split, if this affects the metric."""
         labels, classes = self._store.read(split).labels, self._store.dataset.classes
-        shown = int((labels == PRESENT).any(0).sum()) if labels.ndim > 1 else len(labels.unique())
-        if shown < classes and self._metric != "top1":
-            absent = f"{classes - shown} of the {classes} classes"
+        present = int((labels == PRESENT).any(0).sum()) if labels.ndim > 1 else len(labels.unique())
+        if present < classes and self._metric != "top1":
+            absent = f"{classes - present} of the {classes} classes"
             self._observer.note(f"{split} has no image of {absent}; {self._metric} averages over the others")
 
 
-def log_spaced_strengths(given: RegularisationRange) -> tuple[float, ...]:
+def log_spaced_strengths(limits: RegularisationRange) -> tuple[float, ...]:
     """Return the regularisation strengths from the weakest to the strongest, evenly spaced on a logarithmic scale."""
-    return tuple(np.geomspace(given.low, given.high, given.count).tolist())
+    return tuple(np.geomspace(limits.low, limits.high, limits.count).tolist())
 
 
 def _candidate_name(strength: float) -> str:

@@ -51,12 +51,12 @@ class Seal:
         A choice that was recorded before an interruption is kept, because rounding on another device could make another
         candidate the best. If the recorded choice was made among other candidates, raise SealError.
         """
-        known = self.recorded()
-        if known is not None:
-            if (known["metric"], known["candidates"]) != (selection.metric, list(selection.candidates)):
-                problem = f"{self._path} records a choice among other candidates ({known['chosen']})"
+        choice = self.read_choice()
+        if choice is not None:
+            if (choice["metric"], choice["candidates"]) != (selection.metric, list(selection.candidates)):
+                problem = f"{self._path} records a choice among other candidates ({choice['chosen']})"
                 raise SealError(f"{problem}, so the test split stays closed; retire the run to choose again")
-            return known
+            return choice
         entry: dict[str, object] = {
             "metric": selection.metric,
             "candidates": list(selection.candidates),
@@ -67,7 +67,7 @@ class Seal:
         write_durably(self._path, lambda file: file.write(json.dumps(entry, indent=1).encode()))
         return entry
 
-    def recorded(self) -> dict[str, object] | None:
+    def read_choice(self) -> dict[str, object] | None:
         if not self._path.is_file():
             return None
         entry: dict[str, object] = json.loads(self._path.read_text(encoding="utf-8"))
@@ -75,9 +75,9 @@ class Seal:
 
     def open(self, candidate: str, test: Callable[[], T]) -> T:
         """Call `test` and return its result if `candidate` is the recorded choice; otherwise raise SealError."""
-        known = self.recorded()
-        if known is None:
+        choice = self.read_choice()
+        if choice is None:
             raise SealError("the test split is closed until a choice has been recorded")
-        if known["chosen"] != candidate:
-            raise SealError(f"the test split is open only for the choice {known['chosen']}")
+        if choice["chosen"] != candidate:
+            raise SealError(f"the test split is open only for the choice {choice['chosen']}")
         return test()

@@ -47,12 +47,14 @@ def selection_metric(spec: CandidateSpec) -> str:
     return f"{spec.kind}.{spec.data.select}.{DATASETS[spec.data.dataset].metric}"
 
 
-def candidate_names(tried: Sequence[CandidateSpec]) -> list[str]:
+def candidate_names(specs: Sequence[CandidateSpec]) -> list[str]:
     """Return a name for each candidate that states its hyperparameters; weight decay is included only if it varies."""
-    decays = len({one.weight_decay for one in tried}) > 1
+    decay_varies = len({spec.weight_decay for spec in specs}) > 1
     return [
-        f"learning_rate={one.learning_rate}, " + (f"weight_decay={one.weight_decay}, " if decays else "") + one.length
-        for one in tried
+        f"learning_rate={spec.learning_rate}, "
+        + (f"weight_decay={spec.weight_decay}, " if decay_varies else "")
+        + spec.length_label
+        for spec in specs
     ]
 
 
@@ -68,7 +70,7 @@ def compare_candidates(spec: ChoiceSpec, candidates: Sequence[ScoredCandidate]) 
 def choose_and_test(
     spec: ChoiceSpec,
     candidates: Sequence[ScoredCandidate],
-    ready: Callable[[str], Callable[[], dict[str, float]]],
+    prepare_test: Callable[[str], Callable[[], dict[str, float]]],
     seal: Seal,
     ranks: Ranks,
 ) -> EvaluationResult:
@@ -77,7 +79,7 @@ def choose_and_test(
     Args:
         spec: The evaluation and the dataset for which a network is chosen.
         candidates: The trained networks, at least one of which has a score.
-        ready: A function that loads the network with the given run key, and returns a function that tests it.
+        prepare_test: A function that loads the network with the given run key, and returns a function that tests it.
         seal: The object that records the best candidate and guards the test split.
         ranks: The processes that work on the evaluation; the first of them records the choice.
 
@@ -85,8 +87,8 @@ def choose_and_test(
     selection = compare_candidates(spec, candidates)
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
-    found = seal.open(chosen, ready(candidates[selection.candidates.index(chosen)].key))
-    return EvaluationResult({f"{spec.evaluation}.{name}": value for name, value in found.items()}, record)
+    metrics = seal.open(chosen, prepare_test(candidates[selection.candidates.index(chosen)].key))
+    return EvaluationResult({f"{spec.evaluation}.{name}": value for name, value in metrics.items()}, record)
 
 
 def choose_by_top1(
@@ -108,12 +110,12 @@ def choose_by_top1(
         ranks: The processes that work on the evaluation; the first of them records the choice.
 
     """
-    scores = tuple(found["top1"] for found in score(data.select, list(tried.values())))
+    scores = tuple(metrics["top1"] for metrics in score(data.select, list(tried.values())))
     selection = Selection(f"{evaluation}.{data.select}.top1", tuple(tried), scores)
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
-    (found,) = seal.open(chosen, lambda: score(data.test, [tried[chosen]]))
-    return EvaluationResult({f"{evaluation}.{name}": found[name] for name in ("top1", "top5")}, record)
+    (metrics,) = seal.open(chosen, lambda: score(data.test, [tried[chosen]]))
+    return EvaluationResult({f"{evaluation}.{name}": metrics[name] for name in ("top1", "top5")}, record)
 
 
 def score_only_candidate(
@@ -122,5 +124,5 @@ def score_only_candidate(
     """Test the network of an evaluation that has only one candidate, after recording this candidate as the choice."""
     selection = Selection(f"{evaluation}.{metric}", ("as printed",), (None,))
     record = ranks.rank0_first(lambda: seal.record(selection))
-    found = seal.open("as printed", test)
-    return EvaluationResult({f"{evaluation}.{name}": value for name, value in found.items()}, record)
+    metrics = seal.open("as printed", test)
+    return EvaluationResult({f"{evaluation}.{name}": value for name, value in metrics.items()}, record)

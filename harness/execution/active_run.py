@@ -59,10 +59,10 @@ class ActiveRun:
     @cached_property
     def ranks(self) -> Ranks:
         """Return which part of each update this process computes."""
-        trained = self.spec.trained({key: read_spec(self.runs, key) for key in self.spec.repeats[:1]})
+        trained = self.spec.training_spec({key: read_spec(self.runs, key) for key in self.spec.retrain_candidates[:1]})
         return assign_ranks(trained, self.context)
 
-    def training(self, task: loop.Task) -> loop.Training:
+    def start_training(self, task: loop.Task) -> loop.Training:
         """Prepare the training of a task, which continues from the latest checkpoint in the run's folder.
 
         A rehearsal (`harness rehearse`) reports the progress only twice, because a report takes longer than an update.
@@ -79,43 +79,43 @@ class ActiveRun:
     def train(self, task: loop.Task) -> dict[str, float]:
         """Execute all remaining updates of a task, and return values for the field `cost` of the run's record."""
         try:
-            loop.train_to_end(self.training(task))
+            loop.train_to_end(self.start_training(task))
         finally:
             task.close()
-        return self.spent(task.total)
+        return self.training_cost(task.total)
 
-    def trained(self, task: ScoredTask) -> Record:
+    def train_and_score(self, task: ScoredTask) -> Record:
         """Train the network of an evaluation and score it; return the final record."""
         cost = self.train(task)
-        return self.done(task.score(Seal(self.folder)), cost)
+        return self.done_record(task.score(Seal(self.folder)), cost)
 
-    def spent(self, updates: int) -> dict[str, float]:
+    def training_cost(self, updates: int) -> dict[str, float]:
         """Return the given number of updates, and how many seconds the run took until its first update had ended."""
         return {"first_update_s": self.observer.first_update_s, "updates": float(updates)}
 
-    def done(self, scores: EvaluationResult, cost: dict[str, float]) -> Record:
+    def done_record(self, scores: EvaluationResult, cost: dict[str, float]) -> Record:
         """Return the final record of an evaluation that has succeeded."""
         selection = dict(scores.selection)
         return replace(self.record, state="done", results=scores.results, selection=selection, cost=cost)
 
-    def diverged(self, end: Diverged) -> Record:
+    def diverged_record(self, divergence: Diverged) -> Record:
         """Return the final record of a run whose loss is no longer finite."""
-        diagnostics = {f"{self.spec.kind}.{name}": value for name, value in end.diagnostics.items()}
+        diagnostics = {f"{self.spec.kind}.{name}": value for name, value in divergence.diagnostics.items()}
         finite = {name: value for name, value in diagnostics.items() if math.isfinite(value)}
-        return replace(self.record, state="diverged", error=str(end), results=finite)
+        return replace(self.record, state="diverged", error=str(divergence), results=finite)
 
     def end(self, record: Record) -> Record:
         """Write the final record, with the cost of the run added, and return it."""
         world, _ = world_and_rank()
-        seen, spent_s = self.observer, self.observer.spent_s
+        observer, spent_s = self.observer, self.observer.spent_s
         cost = {"wall_s": spent_s, "worker_s": spent_s * world}
-        if seen.companions_s:
-            cost["companions_worker_s"] = seen.companions_s * world
+        if observer.companions_s:
+            cost["companions_worker_s"] = observer.companions_s * world
         if (peak := peak_memory_bytes()) is not None:
             cost["gpu_peak_bytes"] = float(peak)
-        if isinstance(seen, RehearsalObserver):
-            cost |= seen.measured()
-        ended = record.with_end(record.state, time.time(), cost=cost | record.cost, notes=tuple(seen.notes))
+        if isinstance(observer, RehearsalObserver):
+            cost |= observer.mean_durations()
+        ended = record.with_end(record.state, time.time(), cost=cost | record.cost, notes=tuple(observer.notes))
         if self.attempt is not None:
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
@@ -151,25 +151,34 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     spec = read_spec(runs, key, RunSpec)
     own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
 
-    def take() -> tuple[Record, Path | None] | None:
-        found = begin_attempt(runs, key, lambda before: _first_record(spec, key, context, before))
-        if not isinstance(found, Attempt):
-            return None if found is None else (found, None)
-        own.append(found)
-        return found.record, found.folder
+    def begin() -> tuple[Record, Path | None] | None:
+        begun = begin_attempt(runs, key, lambda before: _first_record(spec, key, context, before))
+        if not isinstance(begun, Attempt):
+            return None if begun is None else (begun, None)
+        own.append(begun)
+        return begun.record, begun.folder
 
-    taken = broadcast_from_rank0(take)
-    if taken is None:
+    outcome = broadcast_from_rank0(begin)
+    if outcome is None:
         return None
-    record, folder = taken
+    record, folder = outcome
     if folder is None:
         return record
     attempt = own[0] if own else None
     nodes = gather_objects(context.node) if context.node else []
     stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
-    told = (folder, attempt.raise_if_taken_over if attempt else skip_takeover_check, stop_requested, stop_files)
+    observer_args = (
+        folder,
+        attempt.raise_if_taken_over if attempt else skip_takeover_check,
+        stop_requested,
+        stop_files,
+    )
     rung = context.rung_update
-    observer = RehearsalObserver(*told, interrupts=spec.pretrains) if context.rehearsal else RunObserver(*told, rung)
+    observer = (
+        RehearsalObserver(*observer_args, interrupts=spec.is_pretraining)
+        if context.rehearsal
+        else RunObserver(*observer_args, rung)
+    )
     reset_peak_memory()
     return ActiveRun(spec, record, runs, folder, attempt, observer, context)
 
@@ -186,7 +195,9 @@ def _first_record(spec: RunSpec, key: str, context: RunContext, before: Record |
         commit=context.commit,
         code=code,
         earlier=tuple(
-            one for one in (before.code_versions if before else ()) if one != CodeVersion(context.commit, code)
+            version
+            for version in (before.code_versions if before else ())
+            if version != CodeVersion(context.commit, code)
         ),
         environment=_environment(context, world_and_rank()[0]),
         started_unix_s=before.started_unix_s if before else time.time(),

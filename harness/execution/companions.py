@@ -25,24 +25,25 @@ def start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bo
     on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
     features of earlier updates are not computed again.
     """
-    started = (
-        start_run(key, leader.context, stop_requested)
-        if broadcast_from_rank0(lambda: _can_accompany(leader, key))
-        else None
-    )
+    if not broadcast_from_rank0(lambda: _can_accompany(leader, key)):
+        return None
+    started = start_run(key, leader.context, stop_requested)
     return started if isinstance(started, ActiveRun) else None
 
 
 def _can_accompany(leader: ActiveRun, key: str) -> bool:
     runs = leader.runs
     try:
-        known = runs.read(key)
+        record = runs.read(key)
     except RecordError:  # the user has to look at the damaged record first
         return False
-    if known is not None and known.state in FINISHED_STATES:
+    if record is not None and record.state in FINISHED_STATES:
         return False
-    here = _resume_step(runs.attempt_folder(key)) if known is not None and known.state != "retired" else 0
-    return here == _resume_step(leader.folder) and read_spec(runs, key, RunSpec).features == leader.spec.features
+    step = _resume_step(runs.attempt_folder(key)) if record is not None and record.state != "retired" else 0
+    return (
+        step == _resume_step(leader.folder)
+        and read_spec(runs, key, RunSpec).shared_features == leader.spec.shared_features
+    )
 
 
 def _resume_step(folder: Path) -> int:

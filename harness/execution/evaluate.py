@@ -63,7 +63,7 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     Each evaluation writes its checkpoints, metrics, best candidate and scores to its own folder, with the same content
     as if it were trained separately.
     """
-    first, shared = group[0], group[0].spec.features
+    first, shared = group[0], group[0].spec.shared_features
     assert shared is not None, "only evaluations that share features are trained together"
     ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
     if all_ranks_can_compile(ranks.device, first.observer.note):
@@ -76,27 +76,27 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
             assert isinstance(run.spec, LinearSpec), "only linear evaluations share features"
             task = LinearEvaluation(run.spec, encoder, first.dataset, ranks)
             cleanup.callback(task.close)
-            unfinished[run.training(task)] = run, task
+            unfinished[run.start_training(task)] = run, task
         for training, divergence in loop.train_on_shared_batches(list(unfinished)):
             run, _ = unfinished.pop(training)
-            yield run, run.diverged(divergence)
+            yield run, run.diverged_record(divergence)
             _share_time([other for other, _ in unfinished.values()])
         while unfinished:
             run, task = unfinished.pop(next(iter(unfinished)))
-            yield run, run.done(task.score(Seal(run.folder)), run.spent(task.total))
+            yield run, run.done_record(task.score(Seal(run.folder)), run.training_cost(task.total))
             _share_time([other for other, _ in unfinished.values()])
 
 
 def _share_time(unfinished: Sequence[ActiveRun]) -> None:
     """From now on, divide the elapsed time equally among these runs."""
     for run in unfinished:
-        run.observer.share(len(unfinished))
+        run.observer.share_time(len(unfinished))
 
 
 def run_knn(run: ActiveRun, spec: KnnSpec) -> Record:
     """Choose the number of neighbours, and test it."""
     encoder = load_encoder(run.runs, spec.subject)
-    return run.done(knn.evaluate_knn(spec, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
+    return run.done_record(knn.evaluate_knn(spec, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
 
 
 def run_logistic(run: ActiveRun, spec: LogisticSpec) -> Record:
@@ -104,7 +104,7 @@ def run_logistic(run: ActiveRun, spec: LogisticSpec) -> Record:
     folder, encoder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER, load_encoder(run.runs, spec.subject)
     store = FeatureCache(folder, encoder, run.dataset, spec.data.image_size, run.ranks, run.observer.note)
     evaluation = LogisticEvaluation(spec, store, fit_regularisation_path, run.observer)
-    return run.done(evaluation.score(Seal(run.folder)), run.spent(evaluation.total))
+    return run.done_record(evaluation.score(Seal(run.folder)), run.training_cost(evaluation.total))
 
 
 def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
@@ -113,22 +113,22 @@ def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
     cost = run.train(task)
     if spec.epochs is not None and run.ranks.plan.rank == 0:
         task.save_network(run.folder / NETWORK_FILE)
-    return run.done(EvaluationResult(task.results(), {}), cost)
+    return run.done_record(EvaluationResult(task.results(), {}), cost)
 
 
 def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:
     """Train a candidate and score it on the held-out split."""
-    return run.trained(SegmentationTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+    return run.train_and_score(SegmentationTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
 
 
 def run_detection(run: ActiveRun, spec: DetectionSpec) -> Record:
     """Train a detector and test it."""
-    return run.trained(DetectionTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+    return run.train_and_score(DetectionTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
 
 
 def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
     """Train a depth network and test it."""
-    return run.trained(DepthTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+    return run.train_and_score(DepthTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
 
 
 def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
@@ -139,21 +139,21 @@ def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
     training diverges, this run counts as diverged.
     """
     candidates, seal, cost = _read_candidates(spec, run.runs), Seal(run.folder), dict[str, float]()
-    if all(one.score is None for one in candidates):
+    if all(candidate.score is None for candidate in candidates):
         return replace(run.record, state="diverged", error=f"all {len(candidates)} candidates diverged")
 
     def prepare_test(key: str) -> Callable[[], dict[str, float]]:
         if spec.retrain is None:
             return _load_saved_candidate(run, key)
-        best = as_candidate(read_spec(run.runs, key)).trained_on(spec.retrain)
+        best = as_candidate(read_spec(run.runs, key)).with_training_images(spec.retrain)
         task = CANDIDATE_TRAININGS[best.kind](best, load_encoder(run.runs, best.subject), run.dataset, run.ranks)
         cost.update(run.train(task))
         return lambda: task.scores(spec.data.test)
 
     try:
-        return run.done(choose_and_test(spec, candidates, prepare_test, seal, run.ranks), cost)
+        return run.done_record(choose_and_test(spec, candidates, prepare_test, seal, run.ranks), cost)
     except Diverged as divergence:
-        selection = seal.recorded() or {}
+        selection = seal.read_choice() or {}
         error = f"trained anew on {spec.retrain}, {selection.get('chosen')}: {divergence}"
         return replace(run.record, state="diverged", error=error, selection=selection)
 

@@ -59,37 +59,37 @@ class LocalCopies:
 
     def __init__(self, manifest: Manifest, scratch: Path, observer: RunObserver) -> None:
         self._manifest, self._scratch, self._observer = manifest, scratch, observer
-        self._decided: dict[Path, Path] = {}
+        self._read_paths: dict[Path, Path] = {}
 
     def nearest(self, file: Path) -> Path:
         """Return the path from which to read a file of the dataset; it stays the same throughout a run."""
-        if file not in self._decided:
+        if file not in self._read_paths:
             try:
-                self._decided[file] = self._copy_of(file)
+                self._read_paths[file] = self._ensure_copy(file)
             except (NoCopyError, OSError) as error:
                 on = f"HARNESS_SCRATCH={self._scratch} on {socket.gethostname()}"
                 self._observer.note(f"{file} is read from its original place, not from {on}: {error}")
-                self._decided[file] = file
-        return self._decided[file]
+                self._read_paths[file] = file
+        return self._read_paths[file]
 
-    def _copy_of(self, file: Path) -> Path:
+    def _ensure_copy(self, file: Path) -> Path:
         """Return the copy of a file, and make it first if necessary.
 
         If a stop is requested before the copy is complete, return the path of the original file.
         """
         if not self._scratch.is_dir():
             raise NoCopyError("there is no such folder")
-        stated = self._manifest.files[file.name]
-        copy = _private_folder(self._scratch) / self._manifest.dataset / stated["sha256"][:16] / file.name
-        if _is_complete(copy, stated):
+        entry = self._manifest.files[file.name]
+        copy = _private_folder(self._scratch) / self._manifest.dataset / entry["sha256"][:16] / file.name
+        if _is_complete(copy, entry):
             return copy
         copy.parent.mkdir(parents=True, exist_ok=True)
         with (copy.parent / ".lock").open("w") as lock:
-            if not self._alone(lock):
+            if not self._wait_for_lock(lock):
                 return file
-            return copy if _is_complete(copy, stated) or self._made(file, copy, stated) else file
+            return copy if _is_complete(copy, entry) or self._make_copy(file, copy, entry) else file
 
-    def _alone(self, lock: IO[str]) -> bool:
+    def _wait_for_lock(self, lock: IO[str]) -> bool:
         """Wait while another process makes the copy; return False if a stop is requested first."""
         while True:
             try:
@@ -101,14 +101,14 @@ class LocalCopies:
             else:
                 return True
 
-    def _made(self, file: Path, copy: Path, stated: dict[str, Any]) -> bool:
+    def _make_copy(self, file: Path, copy: Path, entry: dict[str, Any]) -> bool:
         """Make the copy atomically; return False if a stop is requested first.
 
         Raises DataError if the content of the original does not match its recorded hash.
         """
         partial = copy.with_name(f".{copy.name}.partial")
         partial.unlink(missing_ok=True)  # a process that was killed may have left an unfinished copy
-        _check_space(stated["bytes"], copy.parent)
+        _check_space(entry["bytes"], copy.parent)
         digest = hashlib.sha256()
         try:
             with file.open("rb") as source, partial.open("wb") as target:
@@ -119,7 +119,7 @@ class LocalCopies:
                     target.write(chunk)
                 target.flush()
                 os.fsync(target.fileno())
-            if digest.hexdigest() != stated["sha256"]:
+            if digest.hexdigest() != entry["sha256"]:
                 remedy = f"check it with `harness prepare {self._manifest.dataset} --check`"
                 raise DataError(
                     f"{file} has changed since it was written: its sha256 is {digest.hexdigest()}; {remedy}"
@@ -138,9 +138,9 @@ def _private_folder(scratch: Path) -> Path:
     """
     prefix = f"harness-{os.getuid()}"
     if not any(map(_is_private, scratch.glob(f"{prefix}*"))):
-        made = Path(tempfile.mkdtemp(prefix=f"{prefix}-{time.time_ns()}-", dir=scratch))
-        if not _is_private(made):
-            made.rmdir()
+        created = Path(tempfile.mkdtemp(prefix=f"{prefix}-{time.time_ns()}-", dir=scratch))
+        if not _is_private(created):
+            created.rmdir()
             raise NoCopyError("new folders there are open to other users")
     folder = min(filter(_is_private, scratch.glob(f"{prefix}*")), default=None)
     if folder is None:
@@ -149,12 +149,12 @@ def _private_folder(scratch: Path) -> Path:
 
 
 def _is_private(folder: Path) -> bool:
-    found = folder.lstat()
-    return found.st_uid == os.getuid() and not found.st_mode & 0o077 and stat.S_ISDIR(found.st_mode)
+    status = folder.lstat()
+    return status.st_uid == os.getuid() and not status.st_mode & 0o077 and stat.S_ISDIR(status.st_mode)
 
 
-def _is_complete(copy: Path, stated: dict[str, Any]) -> bool:
-    return copy.exists() and copy.stat().st_size == stated["bytes"]
+def _is_complete(copy: Path, entry: dict[str, Any]) -> bool:
+    return copy.exists() and copy.stat().st_size == entry["bytes"]
 
 
 def _check_space(needed: int, folder: Path) -> None:

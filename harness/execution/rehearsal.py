@@ -78,7 +78,7 @@ class RehearsalObserver(RunObserver):
         self._update_began = time.monotonic()
         return super().stopping()
 
-    def measured(self) -> dict[str, float]:
+    def mean_durations(self) -> dict[str, float]:
         """Return the mean duration of an update in seconds, and the mean time that it waited for images."""
-        found = {"update_s": self._updates_s, "stalled_s": self._stalls_s}
-        return {name: fmean(values) for name, values in found.items() if values}
+        durations = {"update_s": self._updates_s, "stalled_s": self._stalls_s}
+        return {name: fmean(values) for name, values in durations.items() if values}

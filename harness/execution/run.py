@@ -56,13 +56,13 @@ def execute_run(
     the keys of linear evaluations that use the same image features as this run, and are trained together with it if
     possible.
 
-    Raises BusyError if another sweep works on the run. Raises Stopped if a stop is requested by `stop_requested` or by
-    the file context.stop. A stop does not change the run's record, and the run can be resumed.
+    Raises RunBusyError if another process works on the run. Raises Stopped if a stop is requested by `stop_requested`
+    or by the file context.stop. A stop does not change the run's record, and the run can be resumed.
     """
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
     register_own_datasets(Path(context.data))
-    runs, begun = RunsFolder(Path(context.runs)), list[ActiveRun]()
+    runs, group = RunsFolder(Path(context.runs)), list[ActiveRun]()
     try:
         first = start_run(key, context, stop_requested)
         if first is None:
@@ -70,12 +70,12 @@ def execute_run(
         # another sweep has finished the run since this sweep was planned
         if isinstance(first, Record):
             return first
-        begun.append(first)
+        group.append(first)
         for companion in companions:
-            theirs = start_companion(first, companion, stop_requested)
-            if theirs is not None:
-                begun.append(theirs)
-        return _execute_group(begun, context)
+            started = start_companion(first, companion, stop_requested)
+            if started is not None:
+                group.append(started)
+        return _execute_group(group, context)
     except DamagedDatasetError as error:
         discard_copy(error.path, context)
         raise
@@ -84,28 +84,28 @@ def execute_run(
             raise _disk_full_error(runs) from error
         raise
     finally:
-        for one in begun:
-            if one.attempt is not None:
-                one.attempt.release()
+        for run in group:
+            if run.attempt is not None:
+                run.attempt.release()
 
 
-def _execute_group(begun: Sequence[ActiveRun], context: RunContext) -> Record:
-    """Execute all runs in `begun` to their end, and return the record of the first run."""
+def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
+    """Execute all runs in `group` to their end, and return the record of the first run."""
     ended: dict[str, Record] = {}
     try:
-        with _explain_out_of_memory(begun[0]):
-            for one, record in _final_records(begun, context):
-                ended[one.record.key] = one.end(record)
+        with _explain_out_of_memory(group[0]):
+            for run, record in _final_records(group, context):
+                ended[run.record.key] = run.end(record)
     # the run continues later, and the process that finishes it will write the final record
     except (TakenOverError, Stopped):
         raise
     except Exception as error:
         full = isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS
-        for one in begun:
-            if one.attempt is not None and one.record.key not in ended:
-                _record_failure(one.attempt, _disk_full_error(one.runs) if full else error, traceback.format_exc())
+        for run in group:
+            if run.attempt is not None and run.record.key not in ended:
+                _record_failure(run.attempt, _disk_full_error(run.runs) if full else error, traceback.format_exc())
         raise
-    return ended[begun[0].record.key]
+    return ended[group[0].record.key]
 
 
 @contextmanager
@@ -114,26 +114,26 @@ def _explain_out_of_memory(run: ActiveRun) -> Iterator[None]:
     try:
         yield
     except torch.OutOfMemoryError as error:
-        seen = read_progress(run.folder)
-        raise loop.DeviceFullError(seen.done if seen else 0, run.ranks) from error
+        progress = read_progress(run.folder)
+        raise loop.DeviceFullError(progress.done if progress else 0, run.ranks) from error
 
 
 def _disk_full_error(runs: RunsFolder) -> DiskFullError:
     return DiskFullError(f"no space is left for {runs.path}; free some, and the same command resumes the run")
 
 
-def _final_records(begun: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
+def _final_records(group: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
     """Yield each run with its final record as soon as the run has ended."""
-    first = begun[0]
+    first = group[0]
     prepare_device(run_precision(first.spec), torch.device(context.device))
-    if len(begun) > 1:
-        yield from run_linear_group(begun)
+    if len(group) > 1:
+        yield from run_linear_group(group)
         return
     spec = first.spec
     try:
         yield first, pretrain(first, spec) if isinstance(spec, PretrainSpec) else RUNNERS[spec.kind](first, spec)
-    except Diverged as end:
-        yield first, first.diverged(end)
+    except Diverged as divergence:
+        yield first, first.diverged_record(divergence)
 
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:

@@ -47,13 +47,13 @@ class RunObserver:
     ) -> None:
         self.guard, self._rung_update = guard, rung_update
         self._stop_requested, self._stop_files = stop_requested, stop_files
-        self._stopping, self._looked = False, -math.inf
+        self._stopping, self._stop_checked_at = False, -math.inf
         self._spool = MetricLog(folder / "spool.jsonl")
         self._path = folder / "progress.json"
         before = read_progress(folder)
         self._spent_s, self._companions_s = (before.spent_s, before.companions_s) if before else (0.0, 0.0)
         self._run_count = 1
-        self._written = 0.0
+        self._progress_written_at = 0.0
         self._first: float | None = None
         self._began = self._since = time.monotonic()
         self.notes: list[str] = []
@@ -70,18 +70,18 @@ class RunObserver:
         self.guard()
         self._spool.append(step, metrics)
         if self._rung_update is not None and step >= self._rung_update and metrics.keys() & RUNG_METRICS.values():
-            self._stopping, self._written = True, 0.0  # the progress of this last update is written too
+            self._stopping, self._progress_written_at = True, 0.0  # the progress of this last update is written too
 
     def progress(self, progress: TrainingProgress) -> None:
         now = time.monotonic()
         if self._first is None:
             self._first = now
-        if now - self._written < FILE_INTERVAL_S and progress.done != progress.total:
+        if now - self._progress_written_at < FILE_INTERVAL_S and progress.done != progress.total:
             return
-        self._written = now
+        self._progress_written_at = now
         self.guard()
         rate = (progress.done - progress.resumed_at) / max(progress.seconds, 1e-9)
-        seen = {
+        content = {
             "done": progress.done,
             "total": progress.total,
             "updates_per_s": rate,
@@ -89,7 +89,7 @@ class RunObserver:
             "time_unix_s": time.time(),
             "companions_s": self.companions_s,
         }
-        write_atomically(self._path, json.dumps(seen).encode())
+        write_atomically(self._path, json.dumps(content).encode())
 
     def stopping(self) -> bool:
         """Return whether a stop was requested; after the first True, the result is always True."""
@@ -98,12 +98,12 @@ class RunObserver:
 
     def _stop_file_exists(self) -> bool:
         now = time.monotonic()
-        if now - self._looked < FILE_INTERVAL_S:
+        if now - self._stop_checked_at < FILE_INTERVAL_S:
             return False
-        self._looked = now
+        self._stop_checked_at = now
         return any(os.path.exists(path) for path in self._stop_files)
 
-    def share(self, run_count: int) -> None:
+    def share_time(self, run_count: int) -> None:
         """From now on, count only 1 / `run_count` of the elapsed time as the cost of this run."""
         self._spent_s, self._companions_s = self.spent_s, self.companions_s
         self._since, self._run_count = time.monotonic(), run_count

@@ -90,7 +90,7 @@ def _check_runnable(path: Path, spec: Spec, device: str, runs: RunsFolder) -> No
         record = runs.read(key)
         if key != subject and (record is None or record.state not in FINISHED_STATES):
             raise ConfigError(f"{path}: needs candidate {key}, which has not finished in {runs.path}; train it first")
-    if subject is not None and (subject in spec.needs or spec.repeats):
+    if subject is not None and (subject in spec.needs or spec.retrain_candidates):
         _check_encoder(path, subject, runs)
     try:
         torch.empty(0, device=device)

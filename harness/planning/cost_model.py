@@ -96,9 +96,9 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
     candidates again, `others` must also contain the specs of all candidates.
     """
     try:
-        work = spec.work(read_network_costs(), others)
+        work = spec.workload(read_network_costs(), others)
     except MissingCostError as missing:
-        _count_encoder_cost(missing.form)
-        work = spec.work(read_network_costs(), others)
-    per_hour = speeds.speed(work.form).tflops * 1e12 * 3600
-    return RunCost(work.form, work.flops, work.flops / per_hour, work.temporary_bytes, work.kept_bytes)
+        _count_encoder_cost(missing.shape)
+        work = spec.workload(read_network_costs(), others)
+    per_hour = speeds.speed(work.shape).tflops * 1e12 * 3600
+    return RunCost(work.shape, work.flops, work.flops / per_hour, work.temporary_bytes, work.kept_bytes)

@@ -36,4 +36,4 @@ def peak_disk_bytes(todo: Sequence[PlannedRun], allocation: GpuAllocation = SING
 
 def _deleted_after(run: PlannedRun) -> str | None:
     """Return the key of the run or encoder after whose last use the files of a run are deleted; None if they remain."""
-    return run.key if run.spec.compared else subject_key(run.spec) if run.spec.caches else None
+    return run.key if run.spec.is_candidate else subject_key(run.spec) if run.spec.caches_features else None

@@ -25,10 +25,10 @@ MIN_UPDATE_S = 0.005
 
 def is_small_run(run: PlannedRun, runs_by_key: Mapping[str, PlannedRun]) -> bool:
     """Return whether each update or forward pass of a run is so small that the run can share its GPU with others."""
-    if run.spec.repeats:
-        return all(is_small_run(runs_by_key[key], runs_by_key) for key in run.spec.repeats)
+    if run.spec.retrain_candidates:
+        return all(is_small_run(runs_by_key[key], runs_by_key) for key in run.spec.retrain_candidates)
     if not run.spec.updates:
-        _, forward = read_network_costs().encoder(run.cost.form)
+        _, forward = read_network_costs().encoder_cost(run.cost.form)
         return INFERENCE_BATCH * 2.0 * forward < SMALL_PASS_FLOPS
     return run.cost.flops / run.spec.updates < SMALL_UPDATE_FLOPS
 

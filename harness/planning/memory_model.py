@@ -17,4 +17,4 @@ def peak_gpu_bytes(spec: RunSpec, others: Mapping[str, Spec], workers: int, reco
     Compiled updates need up to 10 % more or less memory; a run tests whether they fit into memory before it uses them.
     With `recomputes`, a pretraining computes the activations inside blocks again in the backward pass.
     """
-    return CUDA_OVERHEAD_BYTES + spec.trained(others).gpu_bytes(read_network_costs(), others, workers, recomputes)
+    return CUDA_OVERHEAD_BYTES + spec.training_spec(others).gpu_bytes(read_network_costs(), others, workers, recomputes)

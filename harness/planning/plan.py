@@ -107,7 +107,9 @@ class Plan:
         Return an empty list if no unfinished pretraining uses photographs.
         """
         photographs = read_network_costs().photographs
-        images_per_s = [run.images_per_s for run in self.missing if run.spec.pretrains and run.dataset in photographs]
+        images_per_s = [
+            run.images_per_s for run in self.missing if run.spec.is_pretraining and run.dataset in photographs
+        ]
         return [
             DatasetFootprint(
                 dataset=name,
@@ -160,7 +162,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
                 names += [] if name in names else [name]
                 runs_before_sharing += key in specs
     seeds = {key: m.seed for e in expansions for m in e.members for key in reversed(m.keys)}
-    ordered = sorted(specs.items(), key=lambda item: not item[1].pretrains)
+    ordered = sorted(specs.items(), key=lambda item: not item[1].is_pretraining)
     all_specs = {**subjects, **specs}
     planned = []
     for key, spec in ordered:

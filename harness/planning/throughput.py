@@ -38,7 +38,7 @@ def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, S
         # a KeyError means that the run used a dataset that its user has deleted since
         except (RecordError, StructureError, ConfigError, OSError, KeyError, json.JSONDecodeError):
             continue
-        samples[work.form].append((work.flops, seconds))
+        samples[work.shape].append((work.flops, seconds))
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     return _compile_check_speeds(runs, machine) | _rehearsal_speeds(rehearsal, machine) | _mean_speeds(samples)
 
@@ -77,7 +77,7 @@ def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape,
             work = _recorded_work(record, runs)
             devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
             flops = work.flops / read_spec(runs, key, RunSpec).updates
-            samples[work.form].append((flops, record.cost["update_s"] * devices))
+            samples[work.shape].append((flops, record.cost["update_s"] * devices))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
     return _mean_speeds(samples)
@@ -94,10 +94,10 @@ def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadSh
             check = json.loads(path.read_text(encoding="utf-8"))
             if check["facts"]["device"] not in machine.reported:
                 continue
-            work = read_spec(runs, check["run"], RunSpec).work(read_network_costs(), {})
+            work = read_spec(runs, check["run"], RunSpec).workload(read_network_costs(), {})
             usable = ("plain_update_s", "compiled_update_s") if check["agrees"] else ("plain_update_s",)
             update_s = min(check["found"][name] for name in usable)
-            samples[work.form].append((work.flops / check["updates"], update_s * check["facts"]["world"]))
+            samples[work.shape].append((work.flops / check["updates"], update_s * check["facts"]["world"]))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
     return _mean_speeds(samples)
@@ -126,6 +126,7 @@ def _devices_per_worker(record: Record) -> float:
 def _recorded_work(record: Record, runs: RunsFolder) -> Workload:
     spec = parse_spec(record.spec, RunSpec)
     subject = subject_key(spec)
-    return spec.work(
-        read_network_costs(), {key: read_spec(runs, key) for key in (subject, *spec.repeats) if key is not None}
+    return spec.workload(
+        read_network_costs(),
+        {key: read_spec(runs, key) for key in (subject, *spec.retrain_candidates) if key is not None},
     )

@@ -41,7 +41,7 @@ def choose_worker_counts(
         check_no_bfloat16(todo)
     runs_by_key = {run.key: run for run in plan.runs}
     single_worker = {
-        run.key for run in todo if is_small_run(run, runs_by_key) and not (requested and run.spec.pretrains)
+        run.key for run in todo if is_small_run(run, runs_by_key) and not (requested and run.spec.is_pretraining)
     }
     if requested or not gpus.count:
         counts = {run.key: [1 if run.key in single_worker else requested or 1] for run in todo}
@@ -141,7 +141,7 @@ def runs_needing_recomputation(plan: Plan, workers: Mapping[str, int], memory_gb
     """Return the keys of the pretrainings that fit on their GPUs only if they compute activations a second time."""
     if memory_gb is None:
         return frozenset()
-    pretrainings = [run for run in plan.runs if run.spec.pretrains and run.key in workers]
+    pretrainings = [run for run in plan.runs if run.spec.is_pretraining and run.key in workers]
     needed = {run.key: peak_gpu_bytes(run.spec, plan.specs, workers[run.key]) for run in pretrainings}
     return frozenset(key for key, needed_bytes in needed.items() if needed_bytes > memory_gb * 1e9)
 
@@ -167,7 +167,7 @@ def _counts_fitting_memory(
 
 def _possible_worker_counts(run: PlannedRun, specs: Mapping[str, Spec], gpus: int) -> list[int]:
     """Return all numbers of GPUs, up to `gpus`, among which the batch of a run can be divided into equal parts."""
-    spec = run.spec.trained(specs)
+    spec = run.spec.training_spec(specs)
     return _counts_dividing_batch(spec.update_batch or INFERENCE_BATCH, spec.statistics_batch or 1, gpus)
 
 

@@ -225,7 +225,7 @@ def _satisfied_dependencies(plan: Plan) -> set[str]:
 
     A run can start as soon as the returned keys contain all runs and encoders on which it depends.
     """
-    done = {run.key for run in plan.runs if run.status == "done" or (run.finished and run.spec.compared)}
+    done = {run.key for run in plan.runs if run.status == "done" or (run.finished and run.spec.is_candidate)}
     return done | {key for key, subject in plan.subjects.items() if subject.kind != "pretrain"}
 
 
@@ -233,7 +233,7 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
         key = subject_key(run.spec) or ""
-        imported = key in plan.subjects and plan.subjects[key].imported
+        imported = key in plan.subjects and plan.subjects[key].is_imported
         if imported and not (runs.attempt_folder(key) / "encoder.safetensors").exists():
             remedy = "import its file again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")

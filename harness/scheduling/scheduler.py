@@ -77,7 +77,7 @@ class Scheduler(Searcher):
         self._unplaceable: set[ResourceDemand] = set()
         self._nodes_polled_at = time.monotonic()
         self._on_unneeded, self._dependents = on_unneeded, Counter(key for run in missing for key in run.spec.needs)
-        self._features = {run.key: run.spec.features for run in missing}
+        self._features = {run.key: run.spec.shared_features for run in missing}
         self._companions: dict[str, list[PlannedRun]] = {}
         self._slots: dict[str, tuple[WorkerSlot, ...]] = {}
         self._pending: dict[str, PlannedRun] = {}

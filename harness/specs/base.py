@@ -70,7 +70,7 @@ class Spec:
         """Return a spec that is equal for two runs if they have the same seed and process images in the same way."""
         return self.canonical()
 
-    def shortened(self) -> Self:
+    def for_rehearsal(self) -> Self:
         """Return the spec of a short version of this run with only a few updates, for rehearsals."""
         return self
 
@@ -78,7 +78,7 @@ class Spec:
 class EncoderSpec(Spec):
     """An encoder that can be evaluated: pretrained by this project, untrained, or imported from another project."""
 
-    imported: ClassVar[bool] = False
+    is_imported: ClassVar[bool] = False
 
     @property
     def architecture(self) -> tuple[str, int, NormType]:
@@ -90,7 +90,7 @@ class EncoderSpec(Spec):
         """Return the seed of the initial weights of an untrained encoder; None for a pretrained or imported encoder."""
         return None
 
-    def seeded(self, seed: int) -> Self:
+    def with_seed(self, seed: int) -> Self:
         """Return the spec of the same encoder with another seed."""
         return replace_settings(self, seed=seed)
 
@@ -101,14 +101,14 @@ class RunSpec(Spec):
     # the dataset and its splits; the type depends on the kind of run, but always has the fields `dataset`, `stand_in`
     data: Any
     # whether the run trains an encoder for evaluations
-    pretrains: ClassVar[bool] = False
+    is_pretraining: ClassVar[bool] = False
     # whether this run is one of several candidates from which the best is selected; if it diverges, the runs that
     # depend on it can still start
-    compared: ClassVar[bool] = False
+    is_candidate: ClassVar[bool] = False
     # whether the run stores image features with its encoder; a sweep deletes them after the last run with this encoder
-    caches: ClassVar[bool] = False
+    caches_features: ClassVar[bool] = False
     # whether the footer of a table shows the result of the untrained encoder in this evaluation
-    baseline: ClassVar[bool] = False
+    has_untrained_baseline: ClassVar[bool] = False
 
     @property
     def needs(self) -> tuple[str, ...]:
@@ -116,14 +116,14 @@ class RunSpec(Spec):
         return ()
 
     @property
-    def repeats(self) -> tuple[str, ...]:
+    def retrain_candidates(self) -> tuple[str, ...]:
         """Return the keys of all compared runs if this run repeats the best of them, and otherwise an empty tuple."""
         return ()
 
-    def trained(self, others: Mapping[str, Spec]) -> RunSpec:
-        """Return the run that contains the settings of the training: this run, or the first run in `repeats`."""
-        run = others[self.repeats[0]] if self.repeats else self
-        assert isinstance(run, RunSpec), "`repeats` must contain only runs"
+    def training_spec(self, others: Mapping[str, Spec]) -> RunSpec:
+        """Return the spec with the settings of the training: this one, or the first of `retrain_candidates`."""
+        run = others[self.retrain_candidates[0]] if self.retrain_candidates else self
+        assert isinstance(run, RunSpec), "`retrain_candidates` must contain only runs"
         return run
 
     @property
@@ -149,10 +149,10 @@ class RunSpec(Spec):
         """Return the name of the split or list of images on which the run trains."""
         raise NotImplementedError
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of the run, and the disk space that it needs.
 
-        `others` must contain the specs of the encoder that is evaluated, and of the runs in `repeats`.
+        `others` must contain the specs of the encoder that is evaluated, and of the runs in `retrain_candidates`.
         """
         raise NotImplementedError
 
@@ -165,7 +165,7 @@ class RunSpec(Spec):
         raise NotImplementedError
 
     @property
-    def features(self) -> SharedFeatures | None:
+    def shared_features(self) -> SharedFeatures | None:
         """Return a description of the image features on which the run trains; None if no other run can use them.
 
         Evaluations that train on the same features run together, so that the encoder computes these features only once.
@@ -190,17 +190,17 @@ class EvaluationSpec(RunSpec):
     def image_list(self) -> str:
         return self.data.train
 
-    def form(self, others: Mapping[str, Spec], image_size: int) -> WorkloadShape:
+    def workload_shape(self, others: Mapping[str, Spec], image_size: int) -> WorkloadShape:
         subject = others[self.subject]
         assert isinstance(subject, EncoderSpec), "`subject` must be the key of an encoder"
         encoder, width, _ = subject.architecture
         return WorkloadShape(self.kind, f"{encoder}_x{width}", image_size)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
-        form = self.work(costs, others).form
+        shape = self.workload(costs, others).shape
         images = self.update_batch / workers or INFERENCE_BATCH
-        return PARAMETER_BYTES * costs.encoders[form.encoder].parameters + images * transient_bytes(
-            form, INFERENCE_MAPS
+        return PARAMETER_BYTES * costs.encoders[shape.encoder].parameters + images * transient_bytes(
+            shape, INFERENCE_MAPS
         )
 
 
@@ -214,7 +214,7 @@ class EndToEndSpec(EvaluationSpec):
     weight_decay: float
     precision: str
     # the memory for activations of the whole network, as a multiple of the memory for those of its encoder
-    kept: ClassVar[float] = 1.0
+    activation_factor: ClassVar[float] = 1.0
 
     @property
     def update_batch(self) -> int:
@@ -229,41 +229,43 @@ class EndToEndSpec(EvaluationSpec):
         return float(self.steps or 0)
 
     @property
-    def copies(self) -> int:
+    def checkpoint_copies(self) -> int:
         """Return the size of two checkpoints with weights and momentum, as a multiple of the size of the weights."""
         return 4
 
     @property
-    def scored(self) -> str:
+    def scored_split(self) -> str:
         """Return the split on which the network is scored."""
         return self.data.test
 
-    def images(self, split: str) -> int:
+    def trained_images(self, split: str) -> int:
         """Return how many images a training on this split processes; an image that is processed twice counts twice."""
         return int(self.updates) * self.batch
 
-    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
+    def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         """Return the size and cost of the network that is trained."""
         raise NotImplementedError
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of a training, and the disk space that it needs.
 
         Each training image counts as three forward passes, because a backward pass takes as long as two forward passes.
         Each image that is only scored counts as one forward pass.
         """
-        form, parameters, forward = self.network(costs, others)
-        images = 3 * self.images(self.data.train) + DATASETS[self.data.dataset].images(self.scored)
-        return Workload(form, 2.0 * images * forward, PARAMETER_BYTES * self.copies * parameters)
+        shape, parameters, forward = self.network_cost(costs, others)
+        images = 3 * self.trained_images(self.data.train) + DATASETS[self.data.dataset].images(self.scored_split)
+        return Workload(shape, 2.0 * images * forward, PARAMETER_BYTES * self.checkpoint_copies * parameters)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
-        done = self.work(costs, others)
-        kept = costs.kept(done.form) * ACTIVATION_FRACTIONS[self.precision] * self.kept
-        image = transient_bytes(done.form) + kept
+        workload = self.workload(costs, others)
+        activations = (
+            costs.activation_bytes(workload.shape) * ACTIVATION_FRACTIONS[self.precision] * self.activation_factor
+        )
+        image = transient_bytes(workload.shape) + activations
         # a checkpoint contains everything that training keeps in memory besides activations
-        return done.temporary_bytes / 2 + image * self.batch / workers
+        return workload.temporary_bytes / 2 + image * self.batch / workers
 
-    def shortened(self) -> Self:
+    def for_rehearsal(self) -> Self:
         return replace_settings(self, steps=REHEARSED_UPDATES)
 
 
@@ -276,7 +278,7 @@ class EvaluationConfig:
     def check(self) -> None:
         """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
 
-    def of(self, subject: str, seed: int) -> tuple[RunSpec, tuple[RunSpec, ...]]:
+    def runs_for(self, subject: str, seed: int) -> tuple[RunSpec, tuple[RunSpec, ...]]:
         """Return the evaluation of the encoder `subject`, and the runs from which this evaluation selects the best."""
         assert isinstance(self, RunSpec), "a declaration that is not a run must override this method"
         return replace_settings(self, subject=subject, **({"seed": seed} if hasattr(self, "seed") else {})), ()

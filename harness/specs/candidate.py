@@ -13,18 +13,18 @@ class CandidateSpec(EndToEndSpec):
     A run of the kind `choice` then selects the best of these networks, and tests it.
     """
 
-    compared: ClassVar[bool] = True
+    is_candidate: ClassVar[bool] = True
 
     @property
-    def scored(self) -> str:
+    def scored_split(self) -> str:
         return self.data.select
 
     @property
-    def length(self) -> str:
+    def length_label(self) -> str:
         """Return the length of the training as text, which becomes a part of the candidate's name."""
         return f"steps={self.steps}"
 
-    def trained_on(self, images: str) -> Self:
+    def with_training_images(self, images: str) -> Self:
         """Return a copy of these settings with another split or list of training images."""
         return replace_settings(self, data=replace_settings(self.data, train=images))
 

@@ -40,10 +40,10 @@ class ChoiceSpec(EvaluationSpec):
         return self.candidates
 
     @property
-    def repeats(self) -> tuple[str, ...]:
+    def retrain_candidates(self) -> tuple[str, ...]:
         return self.candidates if self.retrain else ()
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations for testing the best candidate: a forward pass for each test image.
 
         The network of the best candidate stays on disk.
@@ -54,11 +54,13 @@ class ChoiceSpec(EvaluationSpec):
         tested = DATASETS[self.data.dataset].images(self.data.test)
         if self.retrain is None:
             assert isinstance(self.data, RandomCropData), "without `retrain`, all candidates are fine-tunings"
-            form = self.form(others, self.data.image_size)
-            network = costs.classifier(form, DATASETS[self.data.dataset].classes)
-            return Workload(form, 2.0 * tested * network.forward, 0, PARAMETER_BYTES * network.parameters)
+            shape = self.workload_shape(others, self.data.image_size)
+            network = costs.classifier_cost(shape, DATASETS[self.data.dataset].classes)
+            return Workload(shape, 2.0 * tested * network.forward, 0, PARAMETER_BYTES * network.parameters)
         images = self.retrain
-        longest = max((as_candidate(others[key]) for key in self.candidates), key=lambda one: one.images(images))
-        form, parameters, forward = longest.network(costs, others)
-        flops = 2.0 * (tested + 3 * longest.images(images)) * forward
-        return Workload(form._replace(kind=self.kind), flops, PARAMETER_BYTES * 4 * parameters)
+        longest = max(
+            (as_candidate(others[key]) for key in self.candidates), key=lambda spec: spec.trained_images(images)
+        )
+        shape, parameters, forward = longest.network_cost(costs, others)
+        flops = 2.0 * (tested + 3 * longest.trained_images(images)) * forward
+        return Workload(shape._replace(kind=self.kind), flops, PARAMETER_BYTES * 4 * parameters)

@@ -29,11 +29,11 @@ class WorkloadShape(NamedTuple):
 
 
 class MissingCostError(ConfigError):
-    """Raised if experiments/costs.yaml lacks an encoder, or its cost at an image size; `form` contains both."""
+    """Raised if experiments/costs.yaml lacks an encoder, or its cost at an image size; `shape` contains both."""
 
-    def __init__(self, form: WorkloadShape) -> None:
-        super().__init__(f"experiments/costs.yaml: has no cost of {form.encoder} at {form.image_size} px")
-        self.form = form
+    def __init__(self, shape: WorkloadShape) -> None:
+        super().__init__(f"experiments/costs.yaml: has no cost of {shape.encoder} at {shape.image_size} px")
+        self.shape = shape
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class Workload:
         until the best candidate has been chosen, and features only while other runs may need them.
     """
 
-    form: WorkloadShape
+    shape: WorkloadShape
     flops: float
     temporary_bytes: int
     kept_bytes: int = 0
@@ -54,7 +54,7 @@ class Workload:
 class NetworkCost(NamedTuple):
     """A network that an evaluation trains, with its number of parameters and its multiply-adds for one image."""
 
-    form: WorkloadShape
+    shape: WorkloadShape
     parameters: int
     forward: int
 
@@ -110,40 +110,40 @@ class CostTable:
     scenes: dict[str, dict[str, DenseNetworkCost]]
     photographs: dict[str, PhotographCost]
 
-    def encoder(self, form: WorkloadShape) -> tuple[EncoderCost, int]:
+    def encoder_cost(self, shape: WorkloadShape) -> tuple[EncoderCost, int]:
         """Return the cost of a run's encoder, and the multiply-adds of a forward pass at the run's image size."""
-        known = self.encoders.get(form.encoder)
-        if known is None or form.image_size not in known.multiply_adds:
-            raise MissingCostError(form)
-        return known, known.multiply_adds[form.image_size]
+        cost = self.encoders.get(shape.encoder)
+        if cost is None or shape.image_size not in cost.multiply_adds:
+            raise MissingCostError(shape)
+        return cost, cost.multiply_adds[shape.image_size]
 
-    def scene(self, form: WorkloadShape, height: int, width: int) -> tuple[DenseNetworkCost, int]:
+    def dense_network_cost(self, shape: WorkloadShape, height: int, width: int) -> tuple[DenseNetworkCost, int]:
         """Return the cost of a run's detection, segmentation or depth network, and its multiply-adds for one image."""
         size = f"{height}x{width}"
-        known = self.scenes.get(form.kind, {}).get(form.encoder)
-        if known is None or size not in known.multiply_adds:
-            what = f"{form.kind} by {form.encoder} at {size} px"
+        cost = self.scenes.get(shape.kind, {}).get(shape.encoder)
+        if cost is None or size not in cost.multiply_adds:
+            what = f"{shape.kind} by {shape.encoder} at {size} px"
             raise ConfigError(f"experiments/costs.yaml: has no cost of {what}; count it with harness.models.pass_cost")
-        return known, known.multiply_adds[size]
+        return cost, cost.multiply_adds[size]
 
-    def classifier(self, form: WorkloadShape, classes: int) -> NetworkCost:
+    def classifier_cost(self, shape: WorkloadShape, classes: int) -> NetworkCost:
         """Return the size and cost of a network that consists of a run's encoder and a linear classifier."""
-        encoder, forward = self.encoder(form)
+        encoder, forward = self.encoder_cost(shape)
         head = encoder.features * classes
-        return NetworkCost(form, encoder.parameters + head, forward + head)
+        return NetworkCost(shape, encoder.parameters + head, forward + head)
 
-    def kept(self, form: WorkloadShape) -> float:
+    def activation_bytes(self, shape: WorkloadShape) -> float:
         """Return the bytes of activations that are kept for each image until the encoder's backward pass, in float32.
 
         If an image size is not listed in costs.yaml, the value of the nearest size is used, in proportion to the number
         of pixels.
         """
-        counted = self.encoders[form.encoder].kept_bytes
-        nearest = min(counted, key=lambda size: abs(size - form.image_size))
-        return counted[nearest] * (form.image_size / nearest) ** 2
+        counted = self.encoders[shape.encoder].kept_bytes
+        nearest = min(counted, key=lambda size: abs(size - shape.image_size))
+        return counted[nearest] * (shape.image_size / nearest) ** 2
 
 
-def transient_bytes(form: WorkloadShape, maps: int = TRAINING_MAPS) -> float:
+def transient_bytes(shape: WorkloadShape, maps: int = TRAINING_MAPS) -> float:
     """Return the bytes that processing an image needs, besides the activations that are kept for the backward pass."""
-    width = int(form.encoder.rpartition("_x")[2])
-    return maps * PARAMETER_BYTES * STEM_CHANNELS * width * (form.image_size / 2) ** 2
+    width = int(shape.encoder.rpartition("_x")[2])
+    return maps * PARAMETER_BYTES * STEM_CHANNELS * width * (shape.image_size / 2) ** 2

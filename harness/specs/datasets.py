@@ -75,11 +75,11 @@ class DatasetFacts:
         return sum(int(getattr(self, f"{part}_images")) for part in split.split("+"))
 
     @property
-    def own(self) -> bool:
+    def is_own(self) -> bool:
         """Return whether a user has prepared the dataset from own images."""
         return self.split_id.startswith(OWN_SPLIT_PREFIX)
 
-    def identity(self) -> dict[str, Any]:
+    def spec_fields(self) -> dict[str, Any]:
         """Return the properties that become part of the settings of every run that uses this dataset."""
         return {name: getattr(self, name) for name in ("version", "split_id", "store", "stand_in")}
 
@@ -153,18 +153,18 @@ REAL_DATASETS = ("digits", *_PUBLIC_DATASETS)
 def register_own_datasets(folder: Path) -> None:
     """Add the users' own datasets in `folder`, which contains the prepared datasets, to DATASETS."""
     for path in folder.glob(f"[!.]*/{MANIFEST}"):  # a dataset that is still being written has a hidden folder
-        known = DATASETS.get(path.parent.name)
-        if (known is None or known.own) and (found := _read_own_facts(path)):
-            DATASETS[path.parent.name] = found
+        registered = DATASETS.get(path.parent.name)
+        if (registered is None or registered.is_own) and (facts := _read_own_facts(path)):
+            DATASETS[path.parent.name] = facts
 
 
 def _read_own_facts(manifest: Path) -> DatasetFacts | None:
     """Return the properties of a user's own dataset; None if the manifest is unreadable or of another dataset."""
     try:
-        told = json.loads(manifest.read_text(encoding="utf-8"))
-        skipped = [one["split"] for one in told["images"]["skipped"]]
-        train, valid, test = (told["counts"][split] + skipped.count(split) for split in ("train", "valid", "test"))
-        found = _facts(len(told["classes"]), train, valid, test, told["split_id"], store=told["store"])
-        return found if found.own else None
+        content = json.loads(manifest.read_text(encoding="utf-8"))
+        skipped = [image["split"] for image in content["images"]["skipped"]]
+        train, valid, test = (content["counts"][split] + skipped.count(split) for split in ("train", "valid", "test"))
+        facts = _facts(len(content["classes"]), train, valid, test, content["split_id"], store=content["store"])
+        return facts if facts.is_own else None
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return None

@@ -47,12 +47,14 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
     seed: int
     precision: Float32Precision = neutral("float32")
 
-    kept: ClassVar[float] = 2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
+    activation_factor: ClassVar[float] = (
+        2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
+    )
 
-    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
-        form = self.form(others, max(self.crop))
-        network, forward = costs.scene(form, *self.crop)
-        return NetworkCost(form, network.parameters, forward)
+    def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
+        shape = self.workload_shape(others, max(self.crop))
+        network, forward = costs.dense_network_cost(shape, *self.crop)
+        return NetworkCost(shape, network.parameters, forward)
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "depth")

@@ -54,13 +54,13 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
     warmup_steps: int = neutral(0)
     precision: Float32Precision = neutral("float32")
 
-    kept: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
+    activation_factor: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
 
     @property
     def statistics_batch(self) -> int:
         return 1  # batch norm uses stored statistics, so an image's result does not depend on others
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations of training and testing a detector, for whole images and for the regions in them.
 
         A training image counts as three forward passes, because a backward pass takes as long as two. If the encoder is
@@ -69,17 +69,17 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
         assumed to be the mean over all sizes in the range `edges`.
         """
         edge = self.test_edge
-        form = self.form(others, edge)
-        network, forward = costs.scene(form, 3 * edge // 4, edge)
+        shape = self.workload_shape(others, edge)
+        network, forward = costs.dense_network_cost(shape, 3 * edge // 4, edge)
         low, high = self.edges
         larger = (low * low + low * high + high * high) / 3 / edge**2
         trained = (1 if self.frozen else 3) * forward * larger + 3 * self.samples * network.region
         tested = forward + TEST_REGIONS * network.region
-        seen = self.steps * self.batch * trained + DATASETS[self.data.dataset].images(self.data.test) * tested
-        return Workload(form, 2.0 * seen, PARAMETER_BYTES * self.copies * network.parameters)
+        multiply_adds = self.steps * self.batch * trained + DATASETS[self.data.dataset].images(self.data.test) * tested
+        return Workload(shape, 2.0 * multiply_adds, PARAMETER_BYTES * self.checkpoint_copies * network.parameters)
 
-    def shortened(self) -> Self:
-        return replace_settings(super().shortened(), warmup_steps=min(self.warmup_steps, 1))
+    def for_rehearsal(self) -> Self:
+        return replace_settings(super().for_rehearsal(), warmup_steps=min(self.warmup_steps, 1))
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "boxes")

@@ -56,35 +56,41 @@ class FinetuneSpec(CandidateSpec):
 
     @property
     def updates(self) -> float:
-        return self.images(self.data.train) / self.batch
+        return self.trained_images(self.data.train) / self.batch
 
     @property
-    def length(self) -> str:
-        return super().length if self.epochs is None else f"epochs={self.epochs}"
+    def length_label(self) -> str:
+        return super().length_label if self.epochs is None else f"epochs={self.epochs}"
 
-    def images(self, split: str) -> int:
+    def trained_images(self, split: str) -> int:
         if self.epochs is None:
             return (self.steps or 0) * self.batch
         return self.epochs * DATASETS[self.data.dataset].images(split)
 
-    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
-        return costs.classifier(self.form(others, self.data.image_size), DATASETS[self.data.dataset].classes)
+    def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
+        return costs.classifier_cost(
+            self.workload_shape(others, self.data.image_size), DATASETS[self.data.dataset].classes
+        )
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations and the disk space; with `epochs`, the trained network is saved for a later test."""
-        done = super().work(costs, others)
-        return done if self.epochs is None else replace(done, kept_bytes=done.temporary_bytes // self.copies)
+        workload = super().workload(costs, others)
+        return (
+            workload
+            if self.epochs is None
+            else replace(workload, kept_bytes=workload.temporary_bytes // self.checkpoint_copies)
+        )
 
-    def shortened(self) -> Self:
-        return replace(super().shortened(), epochs=None, hopeless_points=None)
+    def for_rehearsal(self) -> Self:
+        return replace(super().for_rehearsal(), epochs=None, hopeless_points=None)
 
-    def trained_on(self, images: str) -> Self:
+    def with_training_images(self, images: str) -> Self:
         """Return a copy of these settings with another split or list of training images.
 
         With the returned settings, a low held-out score does not end the training early, because the training images
         may include the held-out images.
         """
-        return replace(super().trained_on(images), hopeless_points=None)
+        return replace(super().with_training_images(images), hopeless_points=None)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,7 +125,7 @@ class FinetuneGrid(CandidateGrid):
 
     candidate_class: ClassVar[type[CandidateSpec]] = FinetuneSpec
 
-    def tried(self) -> Iterator[dict[str, Any]]:
+    def varied_settings(self) -> Iterator[dict[str, Any]]:
         lengths = self.epochs or (None,)
         for learning_rate, decay, epochs in itertools.product(self.learning_rates, self.weight_decays, lengths):
             weight_decay = decay / learning_rate if self.over_learning_rate else decay

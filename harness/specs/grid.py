@@ -26,7 +26,7 @@ class CandidateGrid(EvaluationConfig):
     retrain: Literal["train+valid"] | None
     candidate_class: ClassVar[type[CandidateSpec]]
 
-    def tried(self) -> Iterator[dict[str, Any]]:
+    def varied_settings(self) -> Iterator[dict[str, Any]]:
         """Yield one dictionary for each candidate, with the settings in which the candidates differ."""
         raise NotImplementedError
 
@@ -34,9 +34,9 @@ class CandidateGrid(EvaluationConfig):
         """Return the runs to compare for one encoder; they differ only in the settings being tried."""
         cls = self.candidate_class
         common = {field.name: getattr(self, field.name) for field in fields(cls) if hasattr(self, field.name)}
-        return tuple(cls(**common | own | {"subject": subject, "seed": seed}) for own in self.tried())
+        return tuple(cls(**common | own | {"subject": subject, "seed": seed}) for own in self.varied_settings())
 
-    def of(self, subject: str, seed: int) -> tuple[ChoiceSpec, tuple[CandidateSpec, ...]]:
+    def runs_for(self, subject: str, seed: int) -> tuple[ChoiceSpec, tuple[CandidateSpec, ...]]:
         candidates = self.candidates(subject, seed)
         choice = ChoiceSpec(
             kind="choice",

@@ -26,11 +26,11 @@ class ImportedEncoderSpec(EncoderSpec):
     tensors_sha256: str
     inputs: Literal["normalised", "unit"] = neutral("normalised")
 
-    imported: ClassVar[bool] = True
+    is_imported: ClassVar[bool] = True
 
     @property
     def architecture(self) -> tuple[str, int, NormType]:
         return self.encoder, self.width, "batch"
 
-    def seeded(self, seed: int) -> Self:
+    def with_seed(self, seed: int) -> Self:
         return self

@@ -34,19 +34,19 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
     temperature: float
     precision: Precision
 
-    baseline: ClassVar[bool] = True
+    has_untrained_baseline: ClassVar[bool] = True
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the comparison of scored with training images."""
-        form = self.form(others, self.data.image_size)
-        encoder, forward = costs.encoder(form)
+        shape = self.workload_shape(others, self.data.image_size)
+        encoder, forward = costs.encoder_cost(shape)
         data, facts = self.data, DATASETS[self.data.dataset]
         train, scored = facts.images(data.train), facts.images(data.select) + facts.images(data.test)
-        return Workload(form, 2.0 * ((train + scored) * forward + scored * train * encoder.features), 0)
+        return Workload(shape, 2.0 * ((train + scored) * forward + scored * train * encoder.features), 0)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory for a forward pass and for the features of all training images, which each GPU has."""
-        encoder = costs.encoders[self.form(others, self.data.image_size).encoder]
+        encoder = costs.encoders[self.workload_shape(others, self.data.image_size).encoder]
         value_bytes = PARAMETER_BYTES / 2 if self.precision == "bfloat16" else PARAMETER_BYTES
         features = DATASETS[self.data.dataset].images(self.data.train) * encoder.features
         return super().gpu_bytes(costs, others, workers, recomputes) + value_bytes * features

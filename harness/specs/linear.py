@@ -61,7 +61,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     logit_penalty: float = neutral(0.0)
     precision: Precision = neutral("float32")
 
-    baseline: ClassVar[bool] = True
+    has_untrained_baseline: ClassVar[bool] = True
 
     def canonical(self) -> Self:
         """Return the settings, without `data.view` if this view has no augmentation except crop and flip."""
@@ -75,7 +75,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     def condition(self) -> Spec:
         data, view = self.data, self.data.view
         if view is not None:
-            view = view.acting(data.image_size, DATASETS[data.dataset].grey)
+            view = view.without_no_ops(data.image_size, DATASETS[data.dataset].grey)
         return replace(self, subject="", data=replace(data, view=view)).canonical()
 
     @property
@@ -87,22 +87,22 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
         return self.epochs * DATASETS[self.data.dataset].images(self.data.train) / self.batch
 
     @property
-    def features(self) -> SharedFeatures:
+    def shared_features(self) -> SharedFeatures:
         data = self.data
         return SharedFeatures(self.subject, data, data.image_size, self.precision, self.seed, self.epochs, self.batch)
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image and epoch, and the operations of the linear classifiers."""
-        form = self.form(others, self.data.image_size)
-        encoder, forward = costs.encoder(form)
+        shape = self.workload_shape(others, self.data.image_size)
+        encoder, forward = costs.encoder_cost(shape)
         facts = DATASETS[self.data.dataset]
         heads = len(self.learning_rates) * encoder.features * facts.classes
         trained = self.epochs * facts.images(self.data.train)
         scored = facts.images(self.data.select) + facts.images(self.data.test)
         flops = 2.0 * (trained * (forward + 3 * heads) + scored * (forward + heads))
-        return Workload(form, flops, PARAMETER_BYTES * 4 * heads)
+        return Workload(shape, flops, PARAMETER_BYTES * 4 * heads)
 
-    def shortened(self) -> Self:
+    def for_rehearsal(self) -> Self:
         return replace(self, epochs=1)
 
     def check(self) -> None:

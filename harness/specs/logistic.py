@@ -52,37 +52,40 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
     data: CentreCropData
     strengths: RegularisationRange
 
-    caches: ClassVar[bool] = True
+    caches_features: ClassVar[bool] = True
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the operations of the fits.
 
         Each fit reads all features PASSES times, and multiplies them with the weights and with the gradient of the
         logits. There is one fit on the training images for every lambda, and another on training and held-out images
         together for the best lambda. Disk space is needed only for the features.
         """
-        form = self.form(others, self.data.image_size)
-        encoder, forward = costs.encoder(form)
+        shape = self.workload_shape(others, self.data.image_size)
+        encoder, forward = costs.encoder_cost(shape)
         data, facts = self.data, DATASETS[self.data.dataset]
         train, select, test = (facts.images(split) for split in (data.train, data.select, data.test))
-        seen = self.strengths.count * train + train + select
+        fitted = self.strengths.count * train + train + select
         head = encoder.features * facts.classes
         images = train + select + test
-        flops = 2.0 * (images * forward + 2 * PASSES_PER_FIT * seen * head)
-        return Workload(form, flops, 0, PARAMETER_BYTES * images * encoder.features)
+        flops = 2.0 * (images * forward + 2 * PASSES_PER_FIT * fitted * head)
+        return Workload(shape, flops, 0, PARAMETER_BYTES * images * encoder.features)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory needed to compute the features or to fit the classifiers, whichever is larger.
 
         The fits use only one GPU, even if several GPUs have computed the features.
         """
-        encoder, facts = costs.encoders[self.form(others, self.data.image_size).encoder], DATASETS[self.data.dataset]
+        encoder, facts = (
+            costs.encoders[self.workload_shape(others, self.data.image_size).encoder],
+            DATASETS[self.data.dataset],
+        )
         images = facts.images(self.data.train) + facts.images(self.data.select)
         fits = images * (BYTES_PER_FEATURE * encoder.features + BYTES_PER_CLASS * facts.classes)
         pass_bytes = super().gpu_bytes(costs, others, workers, recomputes)
         return max(pass_bytes, PARAMETER_BYTES * encoder.parameters + fits)
 
-    def shortened(self) -> Self:
+    def for_rehearsal(self) -> Self:
         count = min(self.strengths.count, REHEARSED_STRENGTHS)
         return replace(self, strengths=replace(self.strengths, count=count))
 

@@ -26,7 +26,7 @@ class Metric:
     guesses: int | None = None
     higher_is_better: bool = True
 
-    def text(self, value: float) -> str:
+    def format_value(self, value: float) -> str:
         """Format a value of this metric for a table."""
         return f"{value:.{self.digits}{'g' if self.unit == '1' else 'f'}}"
 
@@ -46,7 +46,9 @@ def held_out_name(metric: str) -> str:
 
 def with_held_out(*metrics: Metric) -> tuple[Metric, ...]:
     """Return the metrics of an evaluation that compares candidates, followed by the same on the held-out split."""
-    held_out = (replace(one, name=held_out_name(one.name), title=f"{one.title}, held out") for one in metrics)
+    held_out = (
+        replace(metric, name=held_out_name(metric.name), title=f"{metric.title}, held out") for metric in metrics
+    )
     return (*metrics, *held_out)
 
 

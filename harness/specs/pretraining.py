@@ -174,7 +174,7 @@ class PretrainSpec(EncoderSpec, RunSpec):
     seed: int
     precision: Precision = neutral("float32")
 
-    pretrains: ClassVar[bool] = True
+    is_pretraining: ClassVar[bool] = True
 
     def canonical(self) -> Self:
         objective, model = self.objective, self.model
@@ -193,7 +193,8 @@ class PretrainSpec(EncoderSpec, RunSpec):
     def condition(self) -> Spec:
         size, grey = self.data.image_size, DATASETS[self.data.dataset].grey
         views = ViewPair(
-            first=self.data.views.first.acting(size, grey), second=self.data.views.second.acting(size, grey)
+            first=self.data.views.first.without_no_ops(size, grey),
+            second=self.data.views.second.without_no_ops(size, grey),
         )
         return replace(self, data=replace(self.data, views=views)).canonical()
 
@@ -217,27 +218,27 @@ class PretrainSpec(EncoderSpec, RunSpec):
     def image_list(self) -> str:
         return self.data.split
 
-    def shortened(self) -> Self:
+    def for_rehearsal(self) -> Self:
         warmup = min(self.schedule.warmup_epochs, 1)
         return replace(self, schedule=replace(self.schedule, epochs=REHEARSED_EPOCHS, warmup_epochs=warmup))
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Return the number of operations of a pretraining, and the disk space that it needs.
 
         Each of the two views passes forward and backward through the online network, and forward through the target
         network if the target has its own weights. A backward pass counts as two forward passes. Supervised training has
         a single view, which passes through the encoder and a classifier.
         """
-        form = self._form()
-        encoder, forward = costs.encoder(form)
+        shape = self._workload_shape()
+        encoder, forward = costs.encoder_cost(shape)
         online, target = self._parameters(costs)
         passed = forward - encoder.parameters  # projector and predictor need one multiply-add for each parameter
-        per_image = self._views * (3 * (passed + online) + (passed + target) * bool(target))
+        per_image = self._view_count * (3 * (passed + online) + (passed + target) * bool(target))
         images = self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split)
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
         checkpoint = 2 * online + target
         temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
-        return Workload(form, 2.0 * per_image * images, temporary, kept)
+        return Workload(shape, 2.0 * per_image * images, temporary, kept)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the bytes for weights and momentum, for the target network, and for the activations of all images.
@@ -246,26 +247,26 @@ class PretrainSpec(EncoderSpec, RunSpec):
         negatives needs a matrix of similarities between the projections on this GPU and those on all GPUs, and three
         more matrices of the same size.
         """
-        form, statistics = self._form(), self.schedule.statistics_batch
+        shape, statistics = self._workload_shape(), self.schedule.statistics_batch
         # images that do not share batch statistics pass through the network one group after the other
         images = min(statistics, self.schedule.update_batch // workers)
         online, target = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
         state = PARAMETER_BYTES * (2 * online + target + similarities)
-        kept = costs.kept(form) * ACTIVATION_FRACTIONS[self.precision]
-        kept *= costs.encoders[form.encoder].recomputed if recomputes else 1
-        return state + images * (self._views * kept + transient_bytes(form))
+        activations = costs.activation_bytes(shape) * ACTIVATION_FRACTIONS[self.precision]
+        activations *= costs.encoders[shape.encoder].recomputed if recomputes else 1
+        return state + images * (self._view_count * activations + transient_bytes(shape))
 
-    def _form(self) -> WorkloadShape:
+    def _workload_shape(self) -> WorkloadShape:
         return WorkloadShape(self.kind, f"{self.model.encoder}_x{self.model.width}", self.data.image_size)
 
     @property
-    def _views(self) -> int:
+    def _view_count(self) -> int:
         return 1 if self.objective.name == "supervised" else 2
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:
         """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""
-        encoder = costs.encoders[self._form().encoder]
+        encoder = costs.encoders[self._workload_shape().encoder]
         projector = _mlp_parameters((encoder.features, *self.model.projector))
         head = _mlp_parameters((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
         if self.objective.name == "supervised":

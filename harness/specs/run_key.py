@@ -20,8 +20,8 @@ from harness.specs.base import Spec
 
 # the number of hexadecimal digits in a key; with these 64 bits, two runs practically never get the same key
 KEY_LENGTH = 16
-# Most values have these types, which need no conversion. Checking for them first makes `to_json_value` much faster, which
-# matters because the runs of all tables have a million settings in total.
+# Most values have these types, which need no conversion. Checking for them first makes `to_json_value` much faster,
+# which matters because the runs of all tables have a million settings in total.
 _JSON_SCALARS = frozenset((type(None), bool, int, str))
 _JSON_ENCODER = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False)
 
@@ -37,12 +37,12 @@ def to_json_value(value: Any) -> Any:
     if isinstance(value, tuple):
         return [item if type(item) in _JSON_SCALARS else to_json_value(item) for item in value]
     if is_dataclass(value) and not isinstance(value, type):
-        told = {}
+        settings = {}
         for name, neutral in _neutral_values(type(value)).items():
             item = getattr(value, name)
             if neutral is MISSING or item != neutral:
-                told[name] = item if type(item) in _JSON_SCALARS else to_json_value(item)
-        return told
+                settings[name] = item if type(item) in _JSON_SCALARS else to_json_value(item)
+        return settings
     if isinstance(value, dict):
         if not all(isinstance(name, str) for name in value):
             raise TypeError(f"only text keys have a canonical form, not {list(value)!r}")

@@ -43,12 +43,14 @@ class SegmentationSpec(CandidateSpec):
     seed: int
     precision: Float32Precision = neutral("float32")
 
-    kept: ClassVar[float] = 1.2  # activation memory as a multiple of the encoder's; the head has large feature maps
+    activation_factor: ClassVar[float] = (
+        1.2  # activation memory as a multiple of the encoder's; the head has large feature maps
+    )
 
-    def network(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
-        form = self.form(others, self.crop)
-        network, forward = costs.scene(form, self.crop, self.crop)
-        return NetworkCost(form, network.parameters, forward)
+    def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
+        shape = self.workload_shape(others, self.crop)
+        network, forward = costs.dense_network_cost(shape, self.crop, self.crop)
+        return NetworkCost(shape, network.parameters, forward)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,7 +79,7 @@ class SegmentationGrid(CandidateGrid):
 
     candidate_class: ClassVar[type[CandidateSpec]] = SegmentationSpec
 
-    def tried(self) -> Iterator[dict[str, Any]]:
+    def varied_settings(self) -> Iterator[dict[str, Any]]:
         return ({"learning_rate": learning_rate} for learning_rate in self.learning_rates)
 
     def check(self) -> None:

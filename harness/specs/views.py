@@ -44,7 +44,7 @@ class ViewSpec:
             view = replace(view, magnitude=0)
         return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
 
-    def acting(self, image_size: int, grey: bool) -> ViewSpec:
+    def without_no_ops(self, image_size: int, grey: bool) -> ViewSpec:
         """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
 
         Changing the saturation or hue of a grey pixel has no effect, and conversion to grayscale only multiplies the

@@ -141,11 +141,16 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     assert a.lists == b.lists  # splits and balanced subsets contain the same images, in the same order
     pixels = np.array(Image.open(io.BytesIO(FILES["rose/3.jpg"])))
     write_file(folder / "rose/3.jpg", encode_png(pixels))
-    changed = read_own_images(folder, silent)[1].identity()
+    changed = read_own_images(folder, silent)[1].spec_fields()
     pixels[0, 0, 0] ^= 1
     write_file(folder / "rose/3.jpg", encode_png(pixels))
     assert (
-        len({str(one) for one in (changed, read_own_images(folder, silent)[1].identity(), DATASETS["a"].identity())})
+        len(
+            {
+                str(one)
+                for one in (changed, read_own_images(folder, silent)[1].spec_fields(), DATASETS["a"].spec_fields())
+            }
+        )
         == 3
     )
 

@@ -53,7 +53,7 @@ def spec() -> DepthSpec:
         evaluation_version=1,
         subject="0" * 16,
         data=DenseData(
-            dataset=STAND_IN, train="train+valid", select="valid", test="test", **DATASETS[STAND_IN].identity()
+            dataset=STAND_IN, train="train+valid", select="valid", test="test", **DATASETS[STAND_IN].spec_fields()
         ),
         frame=(36, 48),
         crop=(34, 46),

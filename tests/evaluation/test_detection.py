@@ -47,7 +47,7 @@ def scenes(data: Path) -> Dataset:
 @pytest.fixture
 def spec() -> DetectionSpec:
     """Return a training with four updates on two small images each, the last at a tenth of the learning rate."""
-    facts = DenseData(dataset=NAME, train="train+valid", select="valid", test="test", **DATASETS[NAME].identity())
+    facts = DenseData(dataset=NAME, train="train+valid", select="valid", test="test", **DATASETS[NAME].spec_fields())
     return DetectionSpec(
         kind="detection",
         evaluation="detection",

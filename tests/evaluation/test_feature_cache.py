@@ -63,7 +63,7 @@ def store(folder: Path, counted: Counted, dataset: Dataset, size: int = 16, **ch
 
 def kept(made: FeatureCache, split: str) -> room.LabelledFeatures:
     """Return the features of a split, and compute them first if they are not stored yet."""
-    made.keep(split)
+    made.prepare(split)
     return made.read(split)
 
 
@@ -131,7 +131,7 @@ def test_changed_input_gives_new_features(
     what: str, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a change of the encoder, the images or the preprocessing gives new features in a new file."""
-    store(tmp_path, Counted(), digits).keep("valid")
+    store(tmp_path, Counted(), digits).prepare("valid")
     (before,) = tmp_path.iterdir()
     counted, dataset, size, split = Counted(seed=1 if what == "encoder" else 0), digits, 16, "valid"
     if what == "statistics":
@@ -147,7 +147,7 @@ def test_changed_input_gives_new_features(
         split = "balanced-1"
     elif what == "preprocessing":
         monkeypatch.setattr(room, "PREPROCESSING_VERSION", room.PREPROCESSING_VERSION + 1)
-    store(tmp_path, counted, dataset, size).keep(split)
+    store(tmp_path, counted, dataset, size).prepare(split)
     assert counted.images == len(digits.positions(split))
     assert len(list(tmp_path.iterdir())) == 2
     assert before.exists()
@@ -194,7 +194,7 @@ def _keep_in_a_process(folder: Path, data: Path, start: Any) -> None:
     torch.set_num_threads(1)
     made = store(folder, Counted(), open_dataset("digits", data))
     start.wait()
-    made.keep("test")
+    made.prepare("test")
 
 
 @pytest.mark.slow
@@ -210,7 +210,7 @@ def test_two_processes_write_one_complete_file(data: Path, digits: Dataset, tmp_
     assert [each.exitcode for each in both] == [0, 0]
     assert len(list(tmp_path.iterdir())) == 1
     counted = Counted()
-    store(tmp_path, counted, digits).keep("test")
+    store(tmp_path, counted, digits).prepare("test")
     assert counted.images == 0
 
 
@@ -220,7 +220,7 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
     counted.net.conv1.weight.data.fill_(torch.nan)
     for _ in range(2):
         with pytest.raises(NonFiniteFeaturesError, match="the encoder gives 200 images features that are not finite"):
-            store(tmp_path, counted, digits).keep("valid")
+            store(tmp_path, counted, digits).prepare("valid")
 
 
 def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:

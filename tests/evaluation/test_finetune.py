@@ -95,7 +95,7 @@ def test_first_updates_equal_plain_torch(digits: Dataset, spec: FinetuneSpec) ->
 
 def transfer(spec: FinetuneSpec, dataset: str, **changes: Any) -> FinetuneSpec:
     """Return the fine-tuning for transfer to another dataset, with a fixed number of updates."""
-    data = replace(spec.data, dataset=dataset, train="train", **DATASETS[dataset].identity())
+    data = replace(spec.data, dataset=dataset, train="train", **DATASETS[dataset].spec_fields())
     return replace(spec, data=data, epochs=None, **{"steps": 5, "statistics_steps": 10.0, **changes})
 
 
@@ -131,7 +131,7 @@ def test_a_fixed_number_of_updates(spec: FinetuneSpec, digits: Dataset) -> None:
     assert task.total == sum(1 for _ in task.feed(0)) == 5
     peak = spec.learning_rate * 64 / 256
     assert [task.learning_rate(step) for step in (0, 5)] == pytest.approx([peak, 0.0])
-    assert task.spec.scored == "valid", "only the choice opens the test split"
+    assert task.spec.scored_split == "valid", "only the choice opens the test split"
     task.close()
 
 

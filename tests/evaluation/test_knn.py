@@ -44,7 +44,7 @@ def encoder() -> ResNet:
 
 def scored(digits: Dataset, folder: Path, network: ResNet | None = None) -> EvaluationResult:
     """Evaluate an encoder on the digits dataset; the default is an untrained one."""
-    identity = DATASETS["digits"].identity()
+    identity = DATASETS["digits"].spec_fields()
     data = CentreCropData(dataset="digits", train="train", select="valid", test="test", image_size=16, **identity)
     spec = KnnSpec(
         kind="knn",

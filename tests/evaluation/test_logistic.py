@@ -41,7 +41,7 @@ def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
     """Return the features of all three splits."""
     store = FeatureCache(folder, encoder(), dataset, 16, Ranks.split(1), pytest.fail)
     for split in ("train", "valid", "test"):
-        store.keep(split)
+        store.prepare(split)
     return {split: store.read(split) for split in ("train", "valid", "test")}
 
 
@@ -163,7 +163,7 @@ def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: P
     assert json.loads((tmp_path / "selection.json").read_text())["scores"][0] is None
     with pytest.raises(loop.Diverged, match=r"none of the \d+ fits has finite weights"):
         evaluation(digits, tmp_path / "all", with_weights(nan, nan, nan, nan)).score(Seal(tmp_path / "all"))
-    assert Seal(tmp_path / "all").recorded() is None
+    assert Seal(tmp_path / "all").read_choice() is None
 
 
 def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> EvaluationResult:

@@ -72,7 +72,7 @@ def test_a_killed_evaluation_gives_the_same_results(
         with pytest.raises(Killed):
             evaluation(digits, tmp_path / "cut", solver, told).score(seal)
     recorded = place in ("recorded", "test features", "test")
-    assert (seal.recorded() is not None) == recorded
+    assert (seal.read_choice() is not None) == recorded
     solver.asked.clear()
     again = evaluation(digits, tmp_path / "cut", solver, told).score(seal)
     assert again.results == whole.results
@@ -90,7 +90,7 @@ def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Da
     told.looks, told.stop_at = 0, 3
     with pytest.raises(loop.Stopped, match="update 4"):
         evaluation(digits, folder, solver, told).score(seal)
-    assert seal.recorded() is not None
+    assert seal.read_choice() is not None
     assert evaluation(digits, folder, solver, told).score(seal).results == whole.results
     assert solver.asked == [(1097, 4), (1297, 1)]
     assert sorted(told.reports) == [1, 2, 3, 4, 5]

@@ -38,7 +38,7 @@ SPEC = SegmentationSpec(
     kind="segmentation",
     evaluation_version=1,
     subject="random",
-    data=DenseData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity()),
+    data=DenseData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].spec_fields()),
     crop=33,
     scales=(0.5, 2.0),
     flip=0.5,

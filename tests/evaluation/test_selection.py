@@ -128,7 +128,7 @@ SEGMENTATION = SegmentationSpec(
     kind="segmentation",
     evaluation_version=1,
     subject=SPEC.subject,
-    data=DenseData(dataset="voc2012", train="train", select="valid", test="test", **DATASETS["voc2012"].identity()),
+    data=DenseData(dataset="voc2012", train="train", select="valid", test="test", **DATASETS["voc2012"].spec_fields()),
     crop=513,
     scales=(0.5, 2.0),
     flip=0.5,

@@ -18,8 +18,8 @@ def test_table_7_forms_pairs() -> None:
     evaluations = {key: spec for key, spec in specs.items() if isinstance(spec, LinearSpec)}
     groups = defaultdict[object, list[str]](list)
     for key, spec in specs.items():
-        if spec.features is not None:
-            groups[spec.features].append(key)
+        if spec.shared_features is not None:
+            groups[spec.shared_features].append(key)
     pairs = {key: tuple(other for other in group if other != key) for group in groups.values() for key in group}
     assert len(evaluations) == 12
     assert pairs.keys() == evaluations.keys()
@@ -48,7 +48,7 @@ def test_evaluations_that_share_features(tiny: tuple[Any, LinearSpec], change: d
     spec = tiny[1]
     other = replace(spec, **change)
     assert other != spec
-    assert spec.features == other.features is not None
+    assert spec.shared_features == other.shared_features is not None
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_evaluations_that_share_nothing(tiny: tuple[Any, LinearSpec], change: di
     spec = tiny[1]
     own = spec.__dataclass_fields__.keys() & change.keys()
     other = replace(spec, **change) if own else replace(spec, data=replace(spec.data, **change))
-    assert spec.features != other.features
+    assert spec.shared_features != other.shared_features
 
 
 def test_every_setting_of_a_linear_evaluation_is_classified() -> None:

@@ -157,7 +157,9 @@ def test_the_planner_uses_the_measured_speed(
     compile_if_verified(task, write_spec(runs, task.spec), runs, CPU, lambda _: None, backend="eager")
     (tmp_path / UPDATE_CHECKS_FOLDER / "damaged.json").write_text("{")
     (speed,) = measured_speeds(runs, machine).values()
-    assert speed.tflops == pytest.approx(task.spec.work(read_network_costs(), {}).flops / task.total / update_s / 1e12)
+    assert speed.tflops == pytest.approx(
+        task.spec.workload(read_network_costs(), {}).flops / task.total / update_s / 1e12
+    )
 
 
 def test_runs_that_recompute_activations_have_their_own_trial(

@@ -144,12 +144,12 @@ import pathlib, time
 from harness.execution import local_copies
 from harness.execution.run_observer import RunObserver
 from harness.execution.context import RunContext
-made = local_copies.LocalCopies._made
+made = local_copies.LocalCopies._make_copy
 def slowly(*given):
     print("copying")
     time.sleep(1)
     return made(*given)
-local_copies.LocalCopies._made = slowly
+local_copies.LocalCopies._make_copy = slowly
 watched = RunObserver(pathlib.Path({str(tmp_path)!r}), lambda: None)
 place = RunContext(runs="", data={str(shared)!r}, commit="test", scratch={str(scratch)!r})
 print("ready", flush=True)

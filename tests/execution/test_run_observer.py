@@ -59,7 +59,7 @@ def test_time_shared_with_companions_is_divided(tmp_path: Path, monkeypatch: pyt
     watched = RunObserver(tmp_path, free)
     for seconds, among in ((6, 2), (8, 3)):
         clock[0] += seconds
-        watched.share(among)
+        watched.share_time(among)
     clock[0] += 9
     assert (watched.spent_s, watched.companions_s) == (6 + 8 / 2 + 9 / 3, 8 / 2 + 9 * 2 / 3)
     watched.progress(TrainingProgress(done=1, total=2, seconds=7.0, resumed_at=0))

@@ -74,13 +74,13 @@ class Graph:
 
     def hours(self, keys: Collection[str]) -> float:
         known = {**self.subjects, **self.specs}
-        flops = sum(self.specs[key].work(read_network_costs(), known).flops for key in keys)
+        flops = sum(self.specs[key].workload(read_network_costs(), known).flops for key in keys)
         return flops / (MACHINE.assumed_tflops * 1e12 * 3600)
 
     def kept_bytes(self, keys: Collection[str]) -> int:
         known = {**self.subjects, **self.specs}
         kept = (self.specs[key] for key in keys if self.specs[key].kind not in ("finetune", "segmentation", "logistic"))
-        return sum(spec.work(read_network_costs(), known).kept_bytes for spec in kept)
+        return sum(spec.workload(read_network_costs(), known).kept_bytes for spec in kept)
 
 
 class Remembered(RunsFolder):

@@ -45,6 +45,6 @@ def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
     """Check that the networks of one cell's candidates are deleted before those of the next cell are trained."""
     todo = planned(expand_table("2b", "imagenet")).missing
     assert len({run.key for run in todo if run.kind == "choice"}) > 1
-    networks = [run.cost.kept_bytes for run in todo if run.spec.compared]
+    networks = [run.cost.kept_bytes for run in todo if run.spec.is_candidate]
     assert peak_disk_bytes(todo) - kept_disk_bytes(todo) < sum(networks) / 2
     assert peak_disk_bytes([]) == kept_disk_bytes([]) == 0

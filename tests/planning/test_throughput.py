@@ -42,7 +42,7 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 ) -> None:
     """Check that the speed of similar runs is their total number of operations divided by their total device time."""
     first, second, _ = two_cells.members
-    flops = [member.subject.work(read_network_costs(), {}).flops for member in (first, second)]
+    flops = [member.subject.workload(read_network_costs(), {}).flops for member in (first, second)]
     write(first.subject, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
     write(second.subject, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
     found = measured_speeds(runs, a100)
@@ -53,7 +53,7 @@ def test_speed_is_all_operations_divided_by_all_device_time(
     write(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
     one = measured_speeds(runs, a100)["linear", "resnet_tiny_x1", 16]
     assert one.tflops == pytest.approx(
-        first.evaluation.work(read_network_costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12
+        first.evaluation.workload(read_network_costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12
     )
 
 
@@ -150,7 +150,7 @@ def test_executed_runs_are_planned_at_the_time_they_took(
     took = {}
     for spec in (subject, evaluation):
         spent = execute_run(write_spec(runs, spec), place).cost
-        took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.pretrains else 0)
+        took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.is_pretraining else 0)
     cpu = find_machine("cpu", "here")
     scale = MachineSpeeds(cpu, measured_speeds(runs, cpu))
     subjects = {evaluation.subject: subject}
@@ -177,7 +177,9 @@ def test_all_rehearsed_runs_of_a_form_count(
         rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
     (speed,) = measured_speeds(runs, a100).values()
     flops = sum(
-        spec.work(read_network_costs(), {}).flops / spec.updates for spec in subjects if isinstance(spec, PretrainSpec)
+        spec.workload(read_network_costs(), {}).flops / spec.updates
+        for spec in subjects
+        if isinstance(spec, PretrainSpec)
     )
     assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
 

@@ -115,7 +115,7 @@ def test_every_number_is_on_the_page(report: Report, page: Element) -> None:
             td = places[f"{row['table']}:{row['cell']}", row["metric"]]
             assert td.attributes["data-status"] == row["status"]
             if row["ours"]:
-                assert td.text.strip().startswith(METRICS[row["metric"]].text(float(row["ours"])))
+                assert td.text.strip().startswith(METRICS[row["metric"]].format_value(float(row["ours"])))
             assert any(td.all("button")) == bool(row["run_keys"])
 
 

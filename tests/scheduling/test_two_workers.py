@@ -41,7 +41,7 @@ def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
     return replace(
         tiny[0],
         optimizer=replace(tiny[0].optimizer, base_lr=0.01 * tiny[0].optimizer.base_lr),
-        data=replace(tiny[0].data, dataset=PHOTOS, **facts.identity()),
+        data=replace(tiny[0].data, dataset=PHOTOS, **facts.spec_fields()),
         schedule=replace(tiny[0].schedule, epochs=epochs),
     )
 

@@ -42,14 +42,14 @@ def _fit_one(
     inputs, targets = features.double().cpu().numpy(), labels.cpu().numpy()
     model = LogisticRegression(C=1 / strength, tol=tolerance, max_iter=iterations)
     if labels.ndim == 2:
-        rows = _of_flags(model, inputs, targets[:, loss.minimum.cpu().numpy()])
+        rows = _of_flags(model, inputs, targets[:, loss.has_minimum.cpu().numpy()])
     else:
         rows = _of_classes(model, inputs, targets)
     found = [torch.from_numpy(part).to(features.device) for part in rows[:2]]
     value = loss.at(features.double() @ found[0].T + found[1]).value
     weight = torch.zeros(classes, features.shape[1], dtype=torch.float64, device=features.device)
-    bias = loss.limits.clone()
-    weight[loss.minimum], bias[loss.minimum] = found
+    bias = loss.limit_biases.clone()
+    weight[loss.has_minimum], bias[loss.has_minimum] = found
     objective = value + strength / 2 * float(weight.square().sum())
     return LogisticFit(strength, weight, bias, objective, rows[2], rows[2] < iterations)
 

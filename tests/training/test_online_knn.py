@@ -68,8 +68,8 @@ def test_measurements_cost_less_than_one_percent(profile: str) -> None:
         read_network_costs(),
     )
     for spec in (one for one in specs if one and one.objective.name != "supervised"):
-        work, facts = spec.work(known, {}), DATASETS[spec.data.dataset]
-        encoder, forward = known.encoder(work.form)
+        work, facts = spec.workload(known, {}), DATASETS[spec.data.dataset]
+        encoder, forward = known.encoder_cost(work.shape)
         bank, scored = min(facts.images("train"), max_online_images(spec)), facts.images("valid")
         assert KNN_MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
 

@@ -91,4 +91,4 @@ def find_reader(name: str) -> DatasetReader:
 
 def subset_percents(name: str) -> tuple[int, ...]:
     """Return the sizes of a dataset's class-balanced subsets, in percent of its training images."""
-    return SUBSET_PERCENTS if DATASETS[name].own or original_name(name) in DATASETS_WITH_SUBSETS else ()
+    return SUBSET_PERCENTS if DATASETS[name].is_own or original_name(name) in DATASETS_WITH_SUBSETS else ()

@@ -153,7 +153,7 @@ def _require_source_folder(name: str, source: Path | None) -> None:
     """
     if is_generated(name):
         return
-    if dataset_facts(name).own:
+    if dataset_facts(name).is_own:
         raise DataError(f"{name} is damaged, and consists of your own images", f"run {command_to_prepare(name)}")
     reader = find_reader(name)
     wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"

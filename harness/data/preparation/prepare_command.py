@@ -115,7 +115,7 @@ def _verify_with_progress(name: str, directory: Path, say: Say) -> int:
 def _list_datasets(directory: Path, say: Say) -> int:
     """Print for every dataset which versions are prepared, which files the dataset needs, and where to get them."""
     prepared = [name for name in DATASETS if (directory / name / MANIFEST_FILE).exists()]
-    own = [name for name in prepared if DATASETS[name].own]
+    own = [name for name in prepared if DATASETS[name].is_own]
 
     def summary(name: str, title: str) -> str:
         versions = ", ".join(other for other in prepared if (other if other in own else original_name(other)) == name)

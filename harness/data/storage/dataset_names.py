@@ -15,7 +15,7 @@ def check_own_name(name: str) -> None:
     """Raise DataError if a user's own dataset cannot have this name."""
     if not OWN_NAME_PATTERN.fullmatch(name):
         raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
-    if name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].own):
+    if name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_own):
         raise DataError(f"{name} is the name of a public dataset; choose another name for your own images")
 
 
@@ -45,5 +45,5 @@ def is_generated(name: str) -> bool:
 
 def command_to_prepare(name: str) -> str:
     """Return the command that prepares a dataset, in backticks."""
-    option = " --imagefolder FOLDER" if name in DATASETS and DATASETS[name].own else " --source FOLDER"
+    option = " --imagefolder FOLDER" if name in DATASETS and DATASETS[name].is_own else " --source FOLDER"
     return f"`harness prepare {name}{'' if is_generated(name) else option}`"

@@ -28,13 +28,13 @@ class InverseHessian:
         # for each of the last steps: the step s, the change y of the gradient, and their product s'y
         self._pairs: deque[tuple[Tensor, Tensor, Tensor]] = deque(maxlen=memory)
 
-    def learn(self, step: Tensor, change: Tensor) -> None:
+    def add_pair(self, step: Tensor, change: Tensor) -> None:
         """Add a step and the change of the gradient along it; ignore both if the curvature is not positive."""
         curvature = (step * change).sum()
         if curvature > 0:
             self._pairs.append((step, change, curvature))
 
-    def times(self, gradient: Tensor) -> Tensor:
+    def multiply(self, gradient: Tensor) -> Tensor:
         """Return the product of the estimated inverse Hessian and a gradient."""
         remaining, shares = gradient.clone(), []
         for step, change, curvature in reversed(self._pairs):
@@ -60,27 +60,29 @@ MAX_LINE_SEARCH_STEPS = 40  # largest number of tries in a line search; a try ne
 
 
 def minimise(
-    problem: LogisticProblem, strength: float, place: Iterate, tolerance: float, iterations: int
+    problem: LogisticProblem, strength: float, iterate: Iterate, tolerance: float, iterations: int
 ) -> tuple[Iterate, int, bool]:
     """Return the minimum, the number of iterations used, and whether the fit converged."""
-    inverse = InverseHessian(problem.diagonal(strength, place), HISTORY_STEPS)
-    gradient = problem.gradient(strength, place)
+    inverse = InverseHessian(problem.diagonal(strength, iterate), HISTORY_STEPS)
+    gradient = problem.gradient(strength, iterate)
     for taken in range(iterations + 1):
-        direction = -inverse.times(gradient)
+        direction = -inverse.multiply(gradient)
         slope = float((gradient * direction).sum())
-        if -slope / 2 <= RELATIVE_GAP * problem.objective(strength, place) and problem.stationary(gradient, tolerance):
-            return place, taken, True
-        reached = line_search(problem, strength, place, direction, slope) if taken < iterations else None
+        if -slope / 2 <= RELATIVE_GAP * problem.objective(strength, iterate) and problem.is_stationary(
+            gradient, tolerance
+        ):
+            return iterate, taken, True
+        reached = line_search(problem, strength, iterate, direction, slope) if taken < iterations else None
         if reached is None:
             break
-        ahead = problem.gradient(strength, reached)
-        inverse.learn(reached.parameters - place.parameters, ahead - gradient)
-        place, gradient = reached, ahead
-    return place, taken, False
+        next_gradient = problem.gradient(strength, reached)
+        inverse.add_pair(reached.parameters - iterate.parameters, next_gradient - gradient)
+        iterate, gradient = reached, next_gradient
+    return iterate, taken, False
 
 
 def line_search(
-    problem: LogisticProblem, strength: float, place: Iterate, direction: Tensor, slope: float
+    problem: LogisticProblem, strength: float, iterate: Iterate, direction: Tensor, slope: float
 ) -> Iterate | None:
     """Return the point along `direction` where the objective is nearly lowest; None if rounding errors hide it.
 
@@ -89,21 +91,21 @@ def line_search(
     computed only once.
     """
     change = problem.features.rotated @ direction.T
-    weights, moved = place.parameters[:, :-1], direction[:, :-1]
+    weights, moved = iterate.parameters[:, :-1], direction[:, :-1]
     penalty_slope, penalty_curvature = strength * float((weights * moved).sum()), strength * float(moved.square().sum())
-    highest = problem.objective(strength, place) * (1 + ROUNDING_TOLERANCE)
+    highest = problem.objective(strength, iterate) * (1 + ROUNDING_TOLERANCE)
     low, high, step = 0.0, math.inf, 1.0
     for _ in range(MAX_LINE_SEARCH_STEPS):
-        found = problem.at(
-            torch.add(place.parameters, direction, alpha=step), torch.add(place.logits, change, alpha=step)
+        trial = problem.evaluate_at(
+            torch.add(iterate.parameters, direction, alpha=step), torch.add(iterate.logits, change, alpha=step)
         )
-        here = float((found.point.residual * change).sum()) + penalty_slope + step * penalty_curvature
-        lower = problem.objective(strength, found) <= highest
-        if lower and abs(here) <= SLOPE_FRACTION * abs(slope):
-            return found
-        low, high = (low, step) if here > 0 else (step, high)
-        curvature = problem.loss.curvature(found.point, change) + penalty_curvature
-        newton = step - here / curvature if lower and curvature > 0 else math.inf
+        trial_slope = float((trial.point.residual * change).sum()) + penalty_slope + step * penalty_curvature
+        lower = problem.objective(strength, trial) <= highest
+        if lower and abs(trial_slope) <= SLOPE_FRACTION * abs(slope):
+            return trial
+        low, high = (low, step) if trial_slope > 0 else (step, high)
+        curvature = problem.loss.curvature(trial.point, change) + penalty_curvature
+        newton = step - trial_slope / curvature if lower and curvature > 0 else math.inf
         inside = low < newton < high
         step = newton if inside else (low + high) / 2 if high < math.inf else 2 * step
     return None

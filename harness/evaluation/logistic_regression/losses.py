@@ -34,13 +34,13 @@ class ConvexLoss(Protocol):
 
     """
 
-    minimum: Tensor
-    limits: Tensor
+    has_minimum: Tensor
+    limit_biases: Tensor
 
-    def start(self) -> Tensor:
+    def initial_biases(self) -> Tensor:
         """Return the biases (C,) that minimise the loss when all weights are 0."""
 
-    def at(self, logits: Tensor) -> LossAtLogits:
+    def evaluate_at(self, logits: Tensor) -> LossAtLogits:
         """Return the value, gradient and probabilities for these logits."""
 
     def curvature(self, point: LossAtLogits, change: Tensor) -> float:
@@ -58,16 +58,16 @@ class SoftmaxLoss:
 
     def __init__(self, labels: Tensor, classes: int) -> None:
         counts = torch.bincount(labels, minlength=classes)
-        self.minimum = counts > 0
-        self.limits = torch.full((classes,), -INFINITE_BIAS, dtype=torch.float64, device=labels.device)
-        self._counts = counts[self.minimum].double()
+        self.has_minimum = counts > 0
+        self.limit_biases = torch.full((classes,), -INFINITE_BIAS, dtype=torch.float64, device=labels.device)
+        self._counts = counts[self.has_minimum].double()
         # renumber the classes for which the loss has a minimum
-        self._labels = (self.minimum.cumsum(0) - 1)[labels].unsqueeze(1)
+        self._labels = (self.has_minimum.cumsum(0) - 1)[labels].unsqueeze(1)
 
-    def start(self) -> Tensor:
+    def initial_biases(self) -> Tensor:
         return (self._counts / self._counts.sum()).log()
 
-    def at(self, logits: Tensor) -> LossAtLogits:
+    def evaluate_at(self, logits: Tensor) -> LossAtLogits:
         logs = F.log_softmax(logits, dim=1)
         value = -float(logs.gather(1, self._labels).sum())
         probability = logs.exp_()
@@ -93,16 +93,16 @@ class SigmoidLoss:
 
     def __init__(self, flags: Tensor) -> None:
         present, absent = (flags == PRESENT).sum(0), (flags == ABSENT).sum(0)
-        self.minimum = (present > 0) & (absent > 0)
-        self.limits = torch.where(present > 0, INFINITE_BIAS, -INFINITE_BIAS).double()
-        self._odds = (present / absent)[self.minimum].double()
-        kept = flags[:, self.minimum]
-        self._counted, self._present = (kept != DIFFICULT).double(), (kept == PRESENT).double()
+        self.has_minimum = (present > 0) & (absent > 0)
+        self.limit_biases = torch.where(present > 0, INFINITE_BIAS, -INFINITE_BIAS).double()
+        self._odds = (present / absent)[self.has_minimum].double()
+        learnable = flags[:, self.has_minimum]
+        self._counted, self._present = (learnable != DIFFICULT).double(), (learnable == PRESENT).double()
 
-    def start(self) -> Tensor:
+    def initial_biases(self) -> Tensor:
         return self._odds.log()
 
-    def at(self, logits: Tensor) -> LossAtLogits:
+    def evaluate_at(self, logits: Tensor) -> LossAtLogits:
         # this formula is accurate even if the loss is very small
         value = float((self._counted * F.softplus((1 - 2 * self._present) * logits)).sum())
         probability = self._counted * torch.sigmoid(logits)

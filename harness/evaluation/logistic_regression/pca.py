@@ -39,7 +39,7 @@ class RotatedFeatures:
         """Convert parameters (C, r + 1) to biases (C,) on the original features."""
         return parameters[:, -1] - parameters[:, :-1] @ (self.mean @ self.axes)
 
-    def original(self, gradient: Tensor) -> Tensor:
+    def original_gradient(self, gradient: Tensor) -> Tensor:
         """Convert a gradient (C, r + 1) to the gradient (C, D + 1) for weights and biases on the original features."""
         bias = gradient[:, -1:]
         return torch.cat([gradient[:, :-1] @ self.axes.T + bias * self.mean, bias], dim=1)

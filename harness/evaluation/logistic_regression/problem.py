@@ -28,41 +28,41 @@ class LogisticProblem:
     def __init__(self, features: RotatedFeatures, loss: ConvexLoss) -> None:
         self.features, self.loss = features, loss
 
-    def origin(self) -> Iterate:
+    def initial_iterate(self) -> Iterate:
         """Return the classifier whose weights are 0, with the biases that minimise its loss."""
-        bias = self.loss.start()
+        bias = self.loss.initial_biases()
         parameters = torch.zeros(len(bias), len(self.features.squares), dtype=bias.dtype, device=bias.device)
         parameters[:, -1] = bias
-        return self.at(parameters, bias.repeat(len(self.features.rotated), 1))
+        return self.evaluate_at(parameters, bias.repeat(len(self.features.rotated), 1))
 
-    def at(self, parameters: Tensor, logits: Tensor) -> Iterate:
+    def evaluate_at(self, parameters: Tensor, logits: Tensor) -> Iterate:
         """Return the classifier with these parameters and logits, and compute its loss."""
-        return Iterate(parameters, logits, self.loss.at(logits))
+        return Iterate(parameters, logits, self.loss.evaluate_at(logits))
 
-    def objective(self, strength: float, place: Iterate) -> float:
+    def objective(self, strength: float, iterate: Iterate) -> float:
         """Return the value to minimise: the loss plus the penalty on the weights."""
-        return place.point.value + strength / 2 * float(place.parameters[:, :-1].square().sum())
+        return iterate.point.value + strength / 2 * float(iterate.parameters[:, :-1].square().sum())
 
-    def gradient(self, strength: float, place: Iterate) -> Tensor:
+    def gradient(self, strength: float, iterate: Iterate) -> Tensor:
         """Return the gradient (C, r + 1) of the objective, which takes one matrix product with the features."""
-        gradient = place.point.residual.T @ self.features.rotated
-        gradient[:, :-1] += strength * place.parameters[:, :-1]
+        gradient = iterate.point.residual.T @ self.features.rotated
+        gradient[:, :-1] += strength * iterate.parameters[:, :-1]
         return gradient
 
-    def diagonal(self, strength: float, place: Iterate) -> Tensor:
+    def diagonal(self, strength: float, iterate: Iterate) -> Tensor:
         """Return the diagonal estimate of the inverse Hessian, 1 / (v_c * sum_i x_ij^2 + lambda).
 
         v_c is the mean curvature of the loss in the logit of class c. The estimate is exact for the parameters of a
         single class if the loss has the same curvature for all images.
         """
-        curvature = self.loss.variance(place.point).clamp_min(MIN_CURVATURE)[:, None] * self.features.squares
+        curvature = self.loss.variance(iterate.point).clamp_min(MIN_CURVATURE)[:, None] * self.features.squares
         curvature[:, :-1] += strength
         return 1 / curvature
 
-    def stationary(self, gradient: Tensor, tolerance: float) -> bool:
+    def is_stationary(self, gradient: Tensor, tolerance: float) -> bool:
         """Return whether no component of the gradient exceeds `tolerance`.
 
         `tolerance` limits the gradient of the mean loss per image with respect to the weights and biases for the
         original features.
         """
-        return bool((self.features.original(gradient).abs() <= tolerance * len(self.features.rotated)).all())
+        return bool((self.features.original_gradient(gradient).abs() <= tolerance * len(self.features.rotated)).all())

@@ -80,19 +80,19 @@ def _fits(
     features: Tensor, loss: ConvexLoss, strengths: Sequence[float], tolerance: float, iterations: int
 ) -> Iterator[LogisticFit]:
     problem = LogisticProblem(rotate_to_principal_axes(features), loss)
-    path, found = WarmStarts(problem), dict[float, LogisticFit]()
+    path, fits = WarmStarts(problem), dict[float, LogisticFit]()
     waiting = iter(sorted(set(strengths), reverse=True))
     for wanted in strengths:
-        while wanted not in found:
+        while wanted not in fits:
             strength = next(waiting)
             end, taken, converged = minimise(problem, strength, path.start(strength), tolerance, iterations)
-            path.reached(strength, end)
-            weight = torch.zeros(len(loss.limits), features.shape[1], dtype=torch.float64, device=features.device)
-            bias = loss.limits.clone()
-            weight[loss.minimum] = problem.features.weight(end.parameters)
-            bias[loss.minimum] = problem.features.bias(end.parameters)
-            found[strength] = LogisticFit(strength, weight, bias, problem.objective(strength, end), taken, converged)
-        yield found[wanted]
+            path.add_minimum(strength, end)
+            weight = torch.zeros(len(loss.limit_biases), features.shape[1], dtype=torch.float64, device=features.device)
+            bias = loss.limit_biases.clone()
+            weight[loss.has_minimum] = problem.features.weight(end.parameters)
+            bias[loss.has_minimum] = problem.features.bias(end.parameters)
+            fits[strength] = LogisticFit(strength, weight, bias, problem.objective(strength, end), taken, converged)
+        yield fits[wanted]
 
 
 def check_inputs(features: Tensor, labels: Tensor, classes: int, strengths: Sequence[float]) -> None:
@@ -122,9 +122,9 @@ class WarmStarts:
         # the logarithm of lambda and the minimum, for each of the last two fits
         self._reached: list[tuple[float, Iterate]] = []
 
-    def reached(self, strength: float, place: Iterate) -> None:
+    def add_minimum(self, strength: float, iterate: Iterate) -> None:
         """Record the minimum that was found for this regularisation strength."""
-        self._reached = [*self._reached[-1:], (math.log(strength), place)]
+        self._reached = [*self._reached[-1:], (math.log(strength), iterate)]
 
     def start(self, strength: float) -> Iterate:
         """Return the starting point for the fit with this regularisation strength.
@@ -133,13 +133,13 @@ class WarmStarts:
         only if its objective is lower than the objective of the last minimum.
         """
         if not self._reached:
-            return self._problem.origin()
+            return self._problem.initial_iterate()
         last = self._reached[-1][1]
         if len(self._reached) < 2:
             return last
         (earlier, before), (later, _) = self._reached
         ahead = 1 + (math.log(strength) - later) / (later - earlier)
-        drawn = self._problem.at(
+        extrapolated = self._problem.evaluate_at(
             torch.lerp(before.parameters, last.parameters, ahead), torch.lerp(before.logits, last.logits, ahead)
         )
-        return min(last, drawn, key=lambda place: self._problem.objective(strength, place))
+        return min(last, extrapolated, key=lambda iterate: self._problem.objective(strength, iterate))

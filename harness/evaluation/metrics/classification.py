@@ -73,7 +73,7 @@ def _accuracies(right: list[list[int]], images: list[int]) -> dict[str, float]:
     """Compute the metrics from the number of images of each class, and how many of these were classified correctly."""
     top1, top5 = (100 * sum(column) / sum(images) for column in zip(*right, strict=True))
     # fractions are exact, so that candidates with equal means are recognised as equally good
-    shares = [Fraction(found, total) for (found, _), total in zip(right, images, strict=True) if total]
+    shares = [Fraction(correct, total) for (correct, _), total in zip(right, images, strict=True) if total]
     return {"top1": top1, "top5": top5, "mean_per_class": float(100 * sum(shares) / len(shares))}
 
 
@@ -94,7 +94,7 @@ class MultilabelTally:
 
     def results(self) -> list[dict[str, float]]:
         flags = self._flags.cpu()
-        return [{"map11": map11(one, flags)} for one in self._logits.cpu()]
+        return [{"map11": map11(logits, flags)} for logits in self._logits.cpu()]
 
 
 def top_k_hits(logits: Tensor, labels: Tensor) -> Tensor:
@@ -138,9 +138,9 @@ def average_precision(logits: Tensor, flags: Tensor, finite: Tensor) -> float:
     ranked = torch.where(finite, logits, -torch.inf).argsort(descending=True, stable=True)
     ranked = ranked[flags[ranked] != DIFFICULT]
     present = (flags[ranked] == PRESENT).long()
-    found = (present * finite[ranked]).cumsum(0)
-    precision = found.double() / torch.arange(1, len(ranked) + 1)
+    true_positives = (present * finite[ranked]).cumsum(0)
+    precision = true_positives.double() / torch.arange(1, len(ranked) + 1)
     # compare whole numbers, because 3 of 10 images are a recall of 0.3, but 3 * 0.1 > 0.3 in floating point
-    reached = [RECALL_STEPS * found >= tenth * present.sum() for tenth in range(RECALL_STEPS + 1)]
+    reached = [RECALL_STEPS * true_positives >= tenth * present.sum() for tenth in range(RECALL_STEPS + 1)]
     best = [float(precision[there].max()) for there in reached if there.any()]
     return 100 * sum(best) / (RECALL_STEPS + 1)

@@ -23,11 +23,11 @@ class DepthTally:
 
     def add(self, predicted: Tensor, depth: Tensor) -> None:
         """Add predicted and true depths in metres, two tensors of the same shape."""
-        known = torch.isfinite(depth) & (depth > 0)
-        truth = depth[known].double()
-        said = predicted[known].double().nan_to_num(torch.inf, torch.inf, -torch.inf)
-        ratio = torch.maximum(truth / said, said / truth).where(said > 0, torch.inf)
-        error = (said - truth).abs()
+        measured = torch.isfinite(depth) & (depth > 0)
+        truth = depth[measured].double()
+        estimate = predicted[measured].double().nan_to_num(torch.inf, torch.inf, -torch.inf)
+        ratio = torch.maximum(truth / estimate, estimate / truth).where(estimate > 0, torch.inf)
+        error = (estimate - truth).abs()
         parts = [
             *((ratio < 1.25**n).double() for n in THRESHOLD_POWERS),
             error.square(),

@@ -43,12 +43,12 @@ class DetectionTally:
             objects: Annotated objects, (m, BOX), in the format of `data/storage/targets.py`.
 
         """
-        found = len(scores)
-        self._scores[row, :found] = scores.double()
-        self._classes[row, :found] = 1 + classes
+        count = len(scores)
+        self._scores[row, :count] = scores.double()
+        self._classes[row, :count] = 1 + classes
         # detections are judged one after the other, which is faster on the CPU
         boxes, scores, classes, objects = (tensor.cpu() for tensor in (boxes, scores, classes, objects))
-        self._verdicts[row, :found] = match_detections(boxes, scores, classes, objects).to(self._verdicts.device)
+        self._verdicts[row, :count] = match_detections(boxes, scores, classes, objects).to(self._verdicts.device)
         easy = objects[objects[:, 5] == 0, 4].long()
         self._objects += torch.bincount(easy, minlength=len(self._objects)).to(self._objects.device)
 
@@ -74,12 +74,12 @@ class DetectionTally:
         Detections with equal scores are ranked in the order of their images. Objects that were not detected are added
         at the end of the ranking, because they lower the recall.
         """
-        there = self._classes == 1 + label
-        scores, verdicts = self._scores[there].cpu(), self._verdicts[there].cpu()
+        of_class = self._classes == 1 + label
+        scores, verdicts = self._scores[of_class].cpu(), self._verdicts[of_class].cpu()
         missed = objects - int((verdicts == PRESENT).sum())
         flags = torch.cat([verdicts, verdicts.new_full((missed,), PRESENT)])
-        found = torch.cat([torch.isfinite(scores), torch.zeros(missed, dtype=torch.bool)])
-        return average_precision(torch.cat([scores, scores.new_zeros(missed)]), flags, found)
+        detected = torch.cat([torch.isfinite(scores), torch.zeros(missed, dtype=torch.bool)])
+        return average_precision(torch.cat([scores, scores.new_zeros(missed)]), flags, detected)
 
 
 def match_detections(boxes: Tensor, scores: Tensor, classes: Tensor, objects: Tensor) -> Tensor:

@@ -22,9 +22,9 @@ class IouTally:
     def add(self, logits: Tensor, masks: Tensor) -> None:
         """Add logits (B, classes, H, W) and the annotated masks (B, H, W) of a batch of images."""
         classes, columns = self._pixels.shape
-        said = logits.argmax(1).where(torch.isfinite(logits).all(1), classes)
+        predicted = logits.argmax(1).where(torch.isfinite(logits).all(1), classes)
         counted = masks != VOID
-        cells = masks[counted].long() * columns + said[counted]
+        cells = masks[counted].long() * columns + predicted[counted]
         self._pixels += torch.bincount(cells, minlength=classes * columns).view(classes, columns)
 
     def gather(self, ranks: Ranks) -> None:
@@ -37,9 +37,9 @@ class IouTally:
         A class that occurs neither in the masks nor in the predictions is left out.
         """
         pixels = self._pixels.cpu().double()
-        both = pixels.diag()
-        either = pixels.sum(1) + pixels[:, :-1].sum(0) - both
-        shown = either > 0
-        if not shown.any():
+        intersection = pixels.diag()
+        union = pixels.sum(1) + pixels[:, :-1].sum(0) - intersection
+        occurs = union > 0
+        if not occurs.any():
             raise DataError("no pixel of the masks has a class, so there is nothing to average")
-        return {"miou": float(100 * (both[shown] / either[shown]).mean())}
+        return {"miou": float(100 * (intersection[occurs] / union[occurs]).mean())}

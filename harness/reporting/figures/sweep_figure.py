@@ -115,7 +115,9 @@ def _draw_heat_map(
         for x, value in enumerate(line):
             if not math.isnan(value):
                 dark = value > (low + high) / 2
-                axes.text(x, y, metric.text(value), ha="center", va="center", color="white" if dark else "black")
+                axes.text(
+                    x, y, metric.format_value(value), ha="center", va="center", color="white" if dark else "black"
+                )
     axes.set_xticks(range(len(columns)), [str(tick) for tick in columns])
     axes.set_yticks(range(len(rows)), [str(tick) for tick in rows])
     axes.set(xlabel=layout.columns[second], ylabel=layout.columns[first])

@@ -46,5 +46,5 @@ def _best(numbers: list[tuple[CellNumber, float]]) -> list[CellNumber]:
     if len(numbers) < 2:
         return []
     metric = METRICS[numbers[0][0].metric]
-    first = metric.text((max if metric.higher_is_better else min)(value for _, value in numbers))
-    return [number for number, value in numbers if metric.text(value) == first]
+    first = metric.format_value((max if metric.higher_is_better else min)(value for _, value in numbers))
+    return [number for number, value in numbers if metric.format_value(value) == first]

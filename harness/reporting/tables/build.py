@@ -73,7 +73,7 @@ def build_table(
         numbers={key: number for key, number in numbers.items() if key[0] != UNTRAINED_CELL},
         untrained={metric: number for (cell, metric), number in numbers.items() if cell == UNTRAINED_CELL},
         cells=tuple(dict.fromkeys(cell for cell, _ in numbers if cell != UNTRAINED_CELL)),
-        imported_cells=tuple(dict.fromkeys(member.cell for member in members if member.subject.imported)),
+        imported_cells=tuple(dict.fromkeys(member.cell for member in members if member.subject.is_imported)),
         used_values=_used_values(layout, members),
         scale_note=describe_scale(members),
         replaced=notable_replacements(members),

@@ -17,10 +17,10 @@ def format_our_number(number: CellNumber) -> str:
     if number.status == "quoted":
         return ""
     metric = METRICS[number.metric]
-    text = MISSING_TEXT if number.ours is None else metric.text(number.ours)
+    text = MISSING_TEXT if number.ours is None else metric.format_value(number.ours)
     largest_hidden = MAX_HIDDEN_HALF_RANGE if metric.unit == "percent" else 0.0
     if number.half_range is not None and number.half_range > largest_hidden:
-        text += f" ± {metric.text(number.half_range)}"
+        text += f" ± {metric.format_value(number.half_range)}"
     collapsed = number.collapsed if number.ours is not None else 0
     for mark, seeds in (
         (COLLAPSED_MARK, collapsed),
@@ -37,5 +37,5 @@ def format_paper_number(number: CellNumber) -> str:
     if number.paper is None:
         return MISSING_TEXT
     metric = METRICS[number.metric]
-    text = metric.text(number.paper.mean)
-    return text if number.paper.half_range is None else f"{text} ± {metric.text(number.paper.half_range)}"
+    text = metric.format_value(number.paper.mean)
+    return text if number.paper.half_range is None else f"{text} ± {metric.format_value(number.paper.half_range)}"

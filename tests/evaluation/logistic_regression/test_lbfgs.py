@@ -24,7 +24,7 @@ def test_the_recursion_equals_the_matrix_form() -> None:
     inverse = InverseHessian(diagonal, memory=4)
     known = pairs(5, 6)
     for step, change in known:
-        inverse.learn(step, change)
+        inverse.add_pair(step, change)
     newest_step, newest_change = known[-1]
     scale = newest_step @ newest_change / (newest_change @ (diagonal * newest_change))
     dense = scale * diagonal.diag()
@@ -32,15 +32,15 @@ def test_the_recursion_equals_the_matrix_form() -> None:
         rho = 1 / (step @ change)
         left = torch.eye(6, dtype=torch.float64) - rho * torch.outer(step, change)
         dense = left @ dense @ left.T + rho * torch.outer(step, step)
-    torch.testing.assert_close(inverse.times(gradient), dense @ gradient, rtol=1e-10, atol=1e-12)
+    torch.testing.assert_close(inverse.multiply(gradient), dense @ gradient, rtol=1e-10, atol=1e-12)
 
 
 def test_a_pair_with_negative_curvature_is_ignored() -> None:
     """Check that a step with negative curvature is ignored, because it would turn the search direction uphill."""
     gradient = draw(3, 2, seed=0)
     inverse = InverseHessian(torch.full((3, 2), 0.5, dtype=torch.float64), memory=4)
-    inverse.learn(gradient, -gradient)
-    torch.testing.assert_close(inverse.times(gradient), gradient / 2)
+    inverse.add_pair(gradient, -gradient)
+    torch.testing.assert_close(inverse.multiply(gradient), gradient / 2)
 
 
 def test_the_secant_condition() -> None:
@@ -48,5 +48,5 @@ def test_the_secant_condition() -> None:
     step, change = draw(3, 4, seed=0), draw(3, 4, seed=1)
     change = change * (step * change).sum().sign()
     inverse = InverseHessian(torch.ones(3, 4, dtype=torch.float64), memory=3)
-    inverse.learn(step, change)
-    torch.testing.assert_close(inverse.times(change), step)
+    inverse.add_pair(step, change)
+    torch.testing.assert_close(inverse.multiply(change), step)

@@ -99,7 +99,7 @@ def test_derivatives_equal_autograd(flags: bool) -> None:
     def value(z: Tensor) -> Tensor:
         return objective(identity, target, 0.0, z.T, bias)
 
-    point = loss.at(logits)
+    point = loss.evaluate_at(logits)
     assert point.value == pytest.approx(float(value(logits)))
     (residual,) = torch.autograd.grad(value(z := logits.clone().requires_grad_()), z)
     torch.testing.assert_close(point.residual, residual)

@@ -77,7 +77,7 @@ def candidates(dataset: str, subject: str) -> tuple[FinetuneSpec, ...]:
         image_size=16,
         crop_area=(0.5, 1.0),
         flip=0.5,
-        **DATASETS[dataset].identity(),
+        **DATASETS[dataset].spec_fields(),
     )
     first = FinetuneSpec(
         kind="finetune",

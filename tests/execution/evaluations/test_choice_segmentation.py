@@ -49,7 +49,7 @@ def ready(masks: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, 
     subject = write_spec(
         runs, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
     )
-    data = DenseData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].identity())
+    data = DenseData(dataset=NAME, train="train", select="valid", test="test", **DATASETS[NAME].spec_fields())
     first = SegmentationSpec(
         kind="segmentation",
         evaluation_version=1,

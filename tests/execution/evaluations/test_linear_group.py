@@ -254,9 +254,15 @@ def interrupted(
 
 @pytest.mark.parametrize("leader", [0, 1])
 def test_evaluations_that_were_killed_together_resume_together(
-    runs: RunsFolder, place: RunContext, interrupted: list[str], alone: Callable[[LinearSpec], Record], images: list[int],
-    plain: LinearSpec, clipped: LinearSpec, leader: int,
-) -> None:  # fmt: skip
+    runs: RunsFolder,
+    place: RunContext,
+    interrupted: list[str],
+    alone: Callable[[LinearSpec], Record],
+    images: list[int],
+    plain: LinearSpec,
+    clipped: LinearSpec,
+    leader: int,
+) -> None:
     """Check that two evaluations killed together resume together, and share one encoding of each remaining image."""
     at, its = (layers(runs, key)["step"] for key in interrupted)
     assert 0 < at == its
@@ -282,9 +288,14 @@ def test_each_interrupted_evaluation_can_resume_alone(
 
 
 def test_an_evaluation_killed_before_its_record_was_written(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record], images: list[int],
+    runs: RunsFolder,
+    place: RunContext,
+    plain: LinearSpec,
+    clipped: LinearSpec,
+    alone: Callable[[LinearSpec], Record],
+    images: list[int],
     monkeypatch: pytest.MonkeyPatch,
-) -> None:  # fmt: skip
+) -> None:
     """Check that an evaluation killed before its record was written is scored from its last checkpoint."""
     keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.score
 

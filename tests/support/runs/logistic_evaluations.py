@@ -31,7 +31,7 @@ def spec_of(
 ) -> LogisticSpec:
     """Return an evaluation by the paper's protocol, but with images of 16 pixels and few regularisation strengths."""
     data = CentreCropData(
-        dataset=dataset, train="train", select="valid", test="test", image_size=16, **facts.identity()
+        dataset=dataset, train="train", select="valid", test="test", image_size=16, **facts.spec_fields()
     )
     return LogisticSpec(
         kind="logistic",

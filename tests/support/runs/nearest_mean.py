@@ -30,11 +30,11 @@ class NearestMean(EvaluationSpec, EvaluationConfig):
     subject: str
     data: CentreCropData
 
-    def work(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
-        form = self.form(others, self.data.image_size)
-        encoder, forward = costs.encoder(form)
+    def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
+        shape = self.workload_shape(others, self.data.image_size)
+        encoder, forward = costs.encoder_cost(shape)
         images = sum(DATASETS[self.data.dataset].images(split) for split in (self.data.train, self.data.test))
-        return Workload(form, 2.0 * images * forward, PARAMETER_BYTES * images * encoder.features)
+        return Workload(shape, 2.0 * images * forward, PARAMETER_BYTES * images * encoder.features)
 
 
 def run_nearest_mean(run: ActiveRun, spec: NearestMean) -> Record:
@@ -43,10 +43,12 @@ def run_nearest_mean(run: ActiveRun, spec: NearestMean) -> Record:
 
     def score_test_split() -> dict[str, float]:
         for split in (spec.data.train, spec.data.test):
-            store.keep(split)
+            store.prepare(split)
         train, test = store.read(spec.data.train), store.read(spec.data.test)
         means = [train.values[train.labels == label].mean(0) for label in range(run.dataset.classes)]
         predicted = torch.cdist(test.values, torch.stack(means)).argmin(1)
         return {"top1": 100 * float((predicted == test.labels).double().mean())}
 
-    return run.done(score_only_candidate(spec.evaluation, "top1", score_test_split, Seal(run.folder), run.ranks), {})
+    return run.done_record(
+        score_only_candidate(spec.evaluation, "top1", score_test_split, Seal(run.folder), run.ranks), {}
+    )

@@ -83,7 +83,7 @@ def pretrain(
             split="train+valid",
             image_size=SIZE,
             views=ViewPair(first=VIEW, second=VIEW),
-            **DATASETS["digits"].identity(),
+            **DATASETS["digits"].spec_fields(),
         ),
         model=ModelSpec(
             encoder="resnet_tiny",
