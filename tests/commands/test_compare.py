@@ -21,7 +21,7 @@ def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
 
     def hold(spec: Spec, **results: float) -> None:
         facts = {"state": "done", "commit": "c", "environment": {}, "started_unix_s": 0.0}
-        held.hold(Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts))
+        held.add(Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts))
 
     for cell, accuracies in cells.items():
         for member, accuracy in zip(expand_table("5b", "laptop", cell=cell).members, accuracies, strict=False):
