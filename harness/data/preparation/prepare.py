@@ -22,7 +22,7 @@ from harness.data.preparation.catalogue import find_reader, subset_percents
 from harness.data.preparation.check_source import check_source
 from harness.data.preparation.convert import ImageConverter, ProgressCallback
 from harness.data.preparation.journal import JournaledWriter
-from harness.data.preparation.staging import Report, StagingFolders, explain_write_errors, lock_dataset
+from harness.data.preparation.staging import PrintLine, StagingFolders, explain_write_errors, lock_dataset
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.readers.digits import read_digits
 from harness.data.readers.own import read_own_images
@@ -52,7 +52,7 @@ def no_progress(_done: int, _total: int) -> None:
 def prepare_dataset(
     name: str,
     directory: Path,
-    report: Report,
+    say: PrintLine,
     *,
     source: Path | None = None,
     skip_broken: bool = False,
@@ -67,24 +67,24 @@ def prepare_dataset(
     dataset_facts(name)
     if source and is_generated(name):
         raise DataError(f"{name} is generated and takes no --source")
-    manifest = _existing_manifest(name, directory, report)
+    manifest = _existing_manifest(name, directory, say)
     if manifest:
         return manifest
     _require_source_folder(name, source)
-    with lock_dataset(name, directory, report) as staging:
-        manifest = _existing_manifest(name, directory, report)
+    with lock_dataset(name, directory, say) as staging:
+        manifest = _existing_manifest(name, directory, say)
         if manifest:
             return manifest
-        report(f"{name}: reading the image lists")
+        say(f"{name}: reading the image lists")
         images = _open_source(name, dataset_facts(name), staging, source)
         origin = source.resolve().name if source else "generated"
-        return _convert_and_install(name, images, origin, staging, report, skip_broken, progress)
+        return _convert_and_install(name, images, origin, staging, say, skip_broken, progress)
 
 
 def prepare_own_dataset(
     name: str,
     directory: Path,
-    report: Report,
+    say: PrintLine,
     images: Path | Sequence[str],
     *,
     longest_side: int | None = None,
@@ -98,20 +98,20 @@ def prepare_own_dataset(
     `directory`/`name` exists and contains anything else.
     """
     check_own_name(name)
-    source, facts = read_own_images(images, lambda line: report(f"{name}: {line}"))
+    source, facts = read_own_images(images, lambda line: say(f"{name}: {line}"))
     facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
-    with lock_dataset(name, directory, report) as staging:
+    with lock_dataset(name, directory, say) as staging:
         register_own_datasets(directory)
         if staging.final.exists() and DATASETS.get(name) != facts:
             problem = f"{staging.final} exists already, and was not prepared from the same images"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")
         DATASETS[name] = facts
         origin = images.resolve().name if isinstance(images, Path) else "parquet files"
-        manifest = _existing_manifest(name, directory, report)
-        return manifest or _convert_and_install(name, source, origin, staging, report, skip_broken, progress)
+        manifest = _existing_manifest(name, directory, say)
+        return manifest or _convert_and_install(name, source, origin, staging, say, skip_broken, progress)
 
 
-def add_image_list(name: str, directory: Path, title: str, file: Path, report: Report) -> None:
+def add_image_list(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
     """Add a list of training images to a prepared dataset, as a new split named `title`.
 
     `file` is a text file that contains the original name of one image per line.
@@ -122,27 +122,27 @@ def add_image_list(name: str, directory: Path, title: str, file: Path, report: R
         or title.startswith("balanced-")
     ):
         raise DataError(f"a list cannot be named {title!r}; use lowercase letters, digits and dashes, as in simclr-1")
-    with lock_dataset(name, directory, report):
+    with lock_dataset(name, directory, say):
         dataset = open_dataset(name, directory)
         names = (dataset.folder / NAMES_FILE).read_text().splitlines()
         numbers = read_image_list(file, names, dataset.image_numbers("train+valid"))
         if title in dataset.manifest.lists:
             if np.array_equal(dataset.image_numbers(title), numbers):
-                report(f"{name}: the list {title} already exists")
+                say(f"{name}: the list {title} already exists")
                 return
             raise DataError(f"{dataset.folder} already has another list named {title}; choose another name")
         with explain_write_errors(directory):
             lists = {**dataset.manifest.lists, title: save_image_list(dataset.folder, title, numbers)}
             replace(dataset.manifest, lists=lists).save(dataset.folder)
-    report(f"{name}: {title} lists {len(numbers)} images")
+    say(f"{name}: {title} lists {len(numbers)} images")
 
 
-def _existing_manifest(name: str, directory: Path, report: Report) -> Manifest | None:
+def _existing_manifest(name: str, directory: Path, say: PrintLine) -> Manifest | None:
     try:
         manifest = open_dataset(name, directory).manifest
     except DataError:
         return None
-    report(f"{name}: already prepared in {directory / name}; remove that folder to prepare it again")
+    say(f"{name}: already prepared in {directory / name}; remove that folder to prepare it again")
     return manifest
 
 
@@ -168,7 +168,7 @@ def _convert_and_install(
     source: SourceDataset,
     origin: str,
     staging: StagingFolders,
-    report: Report,
+    say: PrintLine,
     skip_broken: bool,
     progress: ProgressCallback,
 ) -> Manifest:
@@ -177,11 +177,11 @@ def _convert_and_install(
     converter = ImageConverter(name, source, facts, skip_broken, progress)
     journal = JournaledWriter(staging.journal, converter)
     if journal.resume():
-        report(f"{name}: resuming after {converter.done} images that an interrupted preparation has written")
+        say(f"{name}: resuming after {converter.done} images that an interrupted preparation has written")
     else:
         for path in (staging.journal, staging.new):
             shutil.rmtree(path, ignore_errors=True)
-    _check_space(name, converter, staging, report)
+    _check_space(name, converter, staging, say)
     with explain_write_errors(directory):
         staging.new.mkdir(exist_ok=True)
         manifest = _write_files(name, converter, journal, staging.new, origin)
@@ -190,7 +190,7 @@ def _convert_and_install(
             raise DataError(f"{name}: {mismatch}")
         manifest.save(staging.new)
         staging.finish()
-    _report_summary(name, manifest, staging.final, report)
+    _print_summary(name, manifest, staging.final, say)
     return manifest
 
 
@@ -227,11 +227,11 @@ def _in_read_order(source: SourceDataset, numbers: Numbers) -> Numbers:
     return source.read_order[np.isin(source.read_order, numbers)]
 
 
-def _check_space(name: str, converter: ImageConverter, staging: StagingFolders, report: Report) -> None:
+def _check_space(name: str, converter: ImageConverter, staging: StagingFolders, say: PrintLine) -> None:
     numbers = _in_read_order(converter.source, np.concatenate([converter.source.splits[split] for split in SPLITS]))
     directory, written = staging.final.parent, sum(path.stat().st_size for path in staging.new.glob("*.beton"))
     needed, free = max(0, converter.estimated_bytes(numbers) - written), shutil.disk_usage(directory).free
-    report(f"{name}: {len(numbers)} images, about {format_bytes(needed)}; {format_bytes(free)} are free in {directory}")
+    say(f"{name}: {len(numbers)} images, about {format_bytes(needed)}; {format_bytes(free)} are free in {directory}")
     if needed > free:
         raise DataError(
             f"{name} needs about {format_bytes(needed)}, but {directory} has only {format_bytes(free)}; "
@@ -275,15 +275,15 @@ def _count_by_class(source: SourceDataset, numbers: Numbers) -> list[int]:
     return np.bincount(source.labels[numbers], minlength=len(source.classes)).tolist()
 
 
-def _report_summary(name: str, manifest: Manifest, folder: Path, report: Report) -> None:
+def _print_summary(name: str, manifest: Manifest, folder: Path, say: PrintLine) -> None:
     images, size = manifest.images, sum(file["bytes"] for file in manifest.files.values())
     counts = ", ".join(f"{split} {manifest.counts[split]}" for split in SPLITS)
     for kind, count in images["converted"].items():
-        report(f"{name}: {count} converted to JPEG: {kind}")
+        say(f"{name}: {count} converted to JPEG: {kind}")
     for skipped in images["skipped"]:
-        report(f"{name}: left out of {skipped['split']}: {skipped['name']}: {skipped['reason']}")
+        say(f"{name}: left out of {skipped['split']}: {skipped['name']}: {skipped['reason']}")
     if images["grey"]:
-        report(f"{name}: {images['grey']} grey images")
+        say(f"{name}: {images['grey']} grey images")
     if images["small"] and manifest.encoding != "rgb":
-        report(f"{name}: {images['small']} images have a side below 224 pixels, so crops of 224 pixels enlarge them")
-    report(f"{name}: ready in {folder} ({counts}; {format_bytes(size)})")
+        say(f"{name}: {images['small']} images have a side below 224 pixels, so crops of 224 pixels enlarge them")
+    say(f"{name}: ready in {folder} ({counts}; {format_bytes(size)})")

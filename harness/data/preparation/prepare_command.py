@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.prepare import add_image_list, prepare_dataset, prepare_own_dataset
+from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
 from harness.data.readers.own import MAX_IMAGES
@@ -19,8 +20,6 @@ from harness.data.storage.dataset_names import dataset_facts, full_dataset_name,
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, register_own_datasets
-
-Say = Callable[[str], None]
 
 # The memory limit for preparing a dataset from its original files is the sum of three parts. BASE_MEMORY_BYTES is
 # enough to decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all
@@ -48,7 +47,7 @@ class PrepareOptions:
         return self.imagefolder or self.parquet
 
 
-def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: Say) -> int:
+def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine) -> int:
     """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
     register_own_datasets(directory)
     if dataset is None:
@@ -76,12 +75,12 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
     return 0
 
 
-def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: Say) -> None:
+def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
     register_own_datasets(directory)  # a child process does not know the user's own datasets yet
     add_image_list(name, directory, title, file, say)
 
 
-def generate_missing_datasets(names: Iterable[str], directory: Path, say: Say) -> None:
+def generate_missing_datasets(names: Iterable[str], directory: Path, say: PrintLine) -> None:
     """Generate all missing datasets that need no files from their owners.
 
     If a missing dataset needs files from its owner, raise DataError with the command that prepares it.
@@ -95,7 +94,7 @@ def generate_missing_datasets(names: Iterable[str], directory: Path, say: Say) -
             run_prepare_command(name, PrepareOptions(), directory, say)
 
 
-def _prepare_with_progress(name: str, options: PrepareOptions, directory: Path, say: Say) -> None:
+def _prepare_with_progress(name: str, options: PrepareOptions, directory: Path, say: PrintLine) -> None:
     with ProgressBar(name, say) as bar:
         if options.own:
             side, skips = options.longest_side, options.skip_broken
@@ -104,7 +103,7 @@ def _prepare_with_progress(name: str, options: PrepareOptions, directory: Path, 
             prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
 
 
-def _verify_with_progress(name: str, directory: Path, say: Say) -> int:
+def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:
     with ProgressBar(name, say) as bar:
         findings = verify_dataset(name, directory, bar)
     for finding in findings or ["ok"]:
@@ -112,7 +111,7 @@ def _verify_with_progress(name: str, directory: Path, say: Say) -> int:
     return 1 if findings else 0
 
 
-def _list_datasets(directory: Path, say: Say) -> int:
+def _list_datasets(directory: Path, say: PrintLine) -> int:
     """Print for every dataset which versions are prepared, which files the dataset needs, and where to get them."""
     prepared = [name for name in DATASETS if (directory / name / MANIFEST_FILE).exists()]
     own = [name for name in prepared if DATASETS[name].is_own]

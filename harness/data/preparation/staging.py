@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness.core.errors import DataError
 
-Report = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ class StagingFolders:
 
 
 @contextmanager
-def lock_dataset(name: str, directory: Path, report: Report) -> Iterator[StagingFolders]:
+def lock_dataset(name: str, directory: Path, say: PrintLine) -> Iterator[StagingFolders]:
     """Lock a dataset, so that no other process can prepare it at the same time, and yield its temporary folders."""
     staging = StagingFolders(directory / name)
     with explain_write_errors(directory):
@@ -71,7 +71,7 @@ def lock_dataset(name: str, directory: Path, report: Report) -> Iterator[Staging
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            report(f"{name}: waiting for another process that is preparing it")
+            say(f"{name}: waiting for another process that is preparing it")
             fcntl.flock(lock, fcntl.LOCK_EX)
         try:
             staging.clear()
