@@ -84,5 +84,5 @@ def _short_evaluation(
     """
     short = replace_settings(evaluation.for_rehearsal(), subject=subject)
     ends = dict.fromkeys((candidates[0], candidates[-1])) if candidates else ()
-    kept = tuple(replace_settings(run.shortened(), subject=subject) for run in ends)
+    kept = tuple(replace_settings(run.for_rehearsal(), subject=subject) for run in ends)
     return (replace_settings(short, candidates=tuple(map(run_key, kept))) if kept else short), kept

@@ -39,7 +39,7 @@ class MachineSpeeds:
 class RunCost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
-    `Work` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
+    `Workload` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
     more.
     """
 

@@ -98,7 +98,7 @@ class FinetuneGrid(CandidateGrid):
     """The content of a file in experiments/evaluations with kind `finetune`.
 
     The candidates are all combinations of learning rates, weight decays and epochs, in the order in which the file
-    lists these values. Settings that are not explained here are explained in `FinetuneSpec` and `Choice`.
+    lists these values. Settings that are not explained here are explained in `FinetuneSpec` and `ChoiceSpec`.
 
     Attributes:
         steps: the number of updates, if `epochs` is left out.

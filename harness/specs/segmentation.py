@@ -57,7 +57,7 @@ class SegmentationSpec(CandidateSpec):
 class SegmentationGrid(CandidateGrid):
     """The content of a file in experiments/evaluations with kind `segmentation`.
 
-    See `SegmentationSpec` and `Choice` for the meaning of the settings.
+    See `SegmentationSpec` and `ChoiceSpec` for the meaning of the settings.
     """
 
     kind: Literal["segmentation"]

@@ -30,8 +30,8 @@ def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
         "third fit": (LogisticEvaluation, "_report_fit"),
         "record": (Seal, "record"),
         "recorded": (LogisticEvaluation, "_fits"),
-        "test features": (LogisticEvaluation, "_tested"),
-        "test": (LogisticEvaluation, "_found"),
+        "test features": (LogisticEvaluation, "_score_test_split"),
+        "test": (LogisticEvaluation, "_score_fit"),
     }[place]
     made, calls = getattr(owner, name), 0
     deadly = {"third fit": 3, "recorded": 2, "test": 5}.get(place, 1)

@@ -27,7 +27,7 @@ def fit_path_sklearn(
     tolerance: float = 1e-5,
     iterations: int = 1000,
 ) -> Iterator[LogisticFit]:
-    """Solve the same problems as `fit_path`, but stop as soon as the gradient is small.
+    """Solve the same problems as `fit_regularisation_path`, but stop as soon as the gradient is small.
 
     With weak regularisation, the gradient can be small although the objective is still far above its minimum.
     """
