@@ -44,12 +44,10 @@ from harness.models.pass_cost import count_multiply_adds
 from harness.specs.base import Precision
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
-from harness.training.distributed import Ranks
 from harness.training.gradient_exchange import _Exchange
 from harness.training.precision import prepare_device
-from harness.training.state import build_state
-from harness.training.step import Plan, group_loss, update
-from tests.support.runs.small_pretrainings import BYOL, VIEW, pretrain
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, pretrain
 
 if TYPE_CHECKING:
     from harness.planning.machines import Machine
@@ -83,29 +81,27 @@ def ours(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.device,
     The exchange of gradients is measured in a single process: the gradients are packed and unpacked, but there are no
     gradients of other processes to add.
     """
-    ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
-    state, plan = build_state(spec, device, ranks), Plan(spec, 1 << 20)
+    state = initial_state(spec, device, images=1 << 20)
     if compiled:
         compile_networks(state)
-    steps = iter(range(1 << 30))
 
     def loss() -> Tensor:
-        return group_loss(state, spec, *views, ranks)[0]
+        return state.method.loss(*views)[0]
 
     def gradients() -> None:
         state.optimizer.zero_grad(set_to_none=True)
         loss().backward()
 
     def exchange() -> None:
-        _Exchange(state.parameters(), 1).finish()
+        _Exchange(state.trained_parameters(), 1).finish()
 
     return {
-        "whole": lambda: update(state, plan, next(steps), [views], ranks),
+        "whole": lambda: train_step(state, [views]),
         "loss": loss,
         "gradients": gradients,
         "gradient exchange": exchange,
         "optimizer": state.optimizer.step,
-        "target network": lambda: state.target.update(state.online, TAU),
+        "target network": lambda: state.method.target.follow(state.method.online, TAU),
         "running statistics": lambda: norm.update_running_stats(state.networks),
     }
 
@@ -261,7 +257,7 @@ def roofline(spec: PretrainSpec, machine: Machine) -> float | None:
     peak = machine.peak_tflops.get("bf16" if spec.precision == "bfloat16" else spec.precision)  # type: ignore[call-overload]
     if peak is None:
         return None
-    size, network = spec.data.image_size, build_state(spec, torch.device("cpu"), Ranks.join(8, 8)).online
+    size, network = spec.data.image_size, initial_state(spec).method.online
     operations = 2 * 2 * 4 * count_multiply_adds(network, (1, 3, size, size))
     a_pixel, an_update = MOVED[spec.model.encoder]
     a_pixel *= 1 if spec.precision == "bfloat16" else FLOAT32

@@ -49,8 +49,9 @@ from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer
-from harness.training.state import State, build_state
-from harness.training.step import Plan, update
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import initial_state
 
 CUDA = torch.device("cuda", 0)
 CONVOLUTIONS = (torch.ops.aten.convolution, torch.ops.aten.convolution_backward)
@@ -274,13 +275,12 @@ class Reckoning(TorchDispatchMode):
         )
 
 
-def fake_state(spec: PretrainSpec, ranks: Ranks, mode: FakeTensorMode) -> State:
+def fake_state(spec: PretrainSpec, mode: FakeTensorMode) -> TrainingState:
     """Return the state of a pretraining whose tensors have shapes but no data."""
-    state = build_state(spec, torch.device("cpu"), ranks)
+    state = initial_state(spec, images=1 << 20)
     for network in state.networks:
         leave_shapes(network, mode)
-    online = state.online
-    state.optimizer = build_optimizer(spec.optimizer, online.encoder, online.projector, state.predictor)
+    state.optimizer = build_optimizer(spec.optimizer, state.method)
     return state
 
 
@@ -297,18 +297,18 @@ def leave_shapes(network: nn.Module, mode: FakeTensorMode) -> None:
 def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], int]:
     """Return the kernels of one process in an update, and how often the processes exchange data during the update."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
-    plan, mode = Plan(spec, 1 << 20), FakeTensorMode(allow_non_fake_inputs=True)
-    state, reckoning = fake_state(spec, ranks, mode), Reckoning()
+    mode = FakeTensorMode(allow_non_fake_inputs=True)
+    state, reckoning = fake_state(spec, mode), Reckoning()
     if compiled:
         compile_networks(state, reckoning.backend())
     shape = (ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
     with mode, mock.patch("harness.core.devices.is_accelerator", return_value=True):
         views = [torch.empty(shape).contiguous(memory_format=torch.channels_last) for _ in range(2)]
         groups = [(views[0], views[1])] * ranks.plan.groups_per_rank
-        update(state, plan, 0, groups, ranks)
+        train_step(state, groups)
         reckoning.kernels, reckoning.collectives = [], 0
         with reckoning:
-            update(state, plan, 1, groups, ranks)
+            train_step(state, groups)
     return reckoning.kernels, reckoning.collectives
 
 

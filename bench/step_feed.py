@@ -22,11 +22,9 @@ from harness.data.storage.beton import Sample, write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
-from harness.training.distributed import Ranks
 from harness.training.prefetch import Prefetcher
-from harness.training.state import build_state
-from harness.training.step import Plan, update
-from tests.support.runs.small_pretrainings import VIEW
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import VIEW, initial_state
 
 COLOURS = IMAGENET_MEAN, IMAGENET_STD
 UPDATES, FIRST = 12, 3  # the number of updates that are measured, and of earlier updates in which kernels are compiled
@@ -50,8 +48,7 @@ def photographs(folder: Path, batch: int) -> Path:
 def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[str, float]:
     """Return the training speed on JPEGs in images/s, and how many ms an update waits for images."""
     batch, size = spec.schedule.update_batch, spec.data.image_size
-    ranks = Ranks.join(batch, batch)
-    state, plan = build_state(spec, device, ranks), Plan(spec, 1 << 20)
+    state = initial_state(spec, device, images=1 << 20)
     if compiled:
         compile_networks(state)
     order, view = np.arange((FIRST + UPDATES) * batch) % (2 * batch), replace(VIEW, blur=1.0)
@@ -84,7 +81,7 @@ def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[
                 batches.stalled_ms()
                 began, updating_s = time.perf_counter(), 0.0
             before = time.perf_counter()
-            loss, _ = update(state, plan, step, [views], ranks)
+            loss, _ = train_step(state, [views])
             updating_s += time.perf_counter() - before
         float(loss)
         seconds = time.perf_counter() - began

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 
 from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, DepthTrainTransform
@@ -14,19 +14,27 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.depth_errors import DepthTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, score_only_candidate
-from harness.models import norm
+from harness.methods.base import Method, Outputs
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.specs.depth import DepthSpec
-from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
-from harness.training.step import descend
-from harness.training.supervised import descended
 
 RESNET50_FEATURES = 2048  # features of a ResNet-50; the paper's numbers of filters (FILTERS) are for this encoder
 SCORE_BATCH = 16
+
+
+class DepthRegression(Method):
+    """Trains a network to predict the depth of every pixel."""
+
+    def __init__(self, network: DepthNetwork) -> None:
+        super().__init__()
+        self.network = network
+
+    def loss(self, images: Tensor, depths: Tensor) -> tuple[Tensor, Outputs]:
+        return reverse_huber_loss(self.network(images), depths, gather=self.gather), {}
 
 
 class DepthTraining(FinetuneTask[DepthNetwork]):
@@ -39,38 +47,22 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
     name = "depth"
 
     def __init__(self, spec: DepthSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
-        self.spec, self.ranks, self.total = spec, ranks, spec.steps
+        self.spec = spec
         self._dataset, self._device = dataset, ranks.device
         drawn = (spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed)
         frame = DepthTrainTransform(spec.frame, spec.crop, *drawn)
-        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, DepthBatch.stack, ranks)
+        feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, DepthBatch.stack, ranks)
         torch.manual_seed(spec.seed)
         network = DepthNetwork(encoder, decoder_filters(encoder))
         network.to(self._device).train()
-        norm.set_process_group(network, ranks.group)
-        decoder = nn.ModuleList([network.head, network.prediction])
-        super().__init__(spec, self._feed, network, network.encoder, decoder)
-        self.compile_for(ranks.plan.microbatch, *spec.crop, spec.precision)
-        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
-        self._last: Tensor | None = None  # the loss of the last update
+        super().__init__(spec, feed, network, DepthRegression(network), spec.steps, ranks)
+        self.compile_for(ranks.plan.microbatch, *spec.crop)
 
-    def learning_rate(self, _step: int) -> float:
+    def learning_rate(self, step: int) -> float:
         return self.spec.learning_rate
 
-    def feed(self, first: int) -> Iterator[DepthBatch]:
-        return self._feed.batches(first, self.total)
-
     def update(self, step: int, batch: DepthBatch) -> None:
-        def losses() -> Iterator[Tensor]:
-            yield reverse_huber_loss(self.network(self._images(batch)), batch.depths, gather=self.ranks.gather)
-
-        self._last = descend(self, self, step, losses(), self.ranks)
-        self._first.keep(step, batch.numbers, self._last)
-
-    def last_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "diagnostics follow an update"
-        self._first.look()
-        return descended(self._last, self, self.updates, self.ranks)
+        self.train_on(step, [(self._images(batch), batch.depths)], batch.numbers)
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from enum import IntEnum, unique
 from typing import NamedTuple
 
@@ -17,16 +16,14 @@ from harness.data.storage.targets import decode_boxes
 from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, score_only_candidate
+from harness.methods.base import Method, Outputs
 from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
 from harness.specs.detection import DetectionSpec
-from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
 from harness.training.schedules import step_decay
-from harness.training.step import descend
-from harness.training.supervised import descended
 
 SCORE_BATCH = 16  # number of images that are read together, although each passes through the network alone
 LOSSES = ("loss_objectness", "loss_rpn_box_reg", "loss_classifier", "loss_box_reg")  # torchvision's names of the losses
@@ -50,6 +47,21 @@ class DetectionExample(NamedTuple):
     seed: int
 
 
+class BoxDetection(Method):
+    """Trains Faster R-CNN on one image at a time, with the sum of its four losses."""
+
+    def __init__(self, network: FasterRCNN) -> None:
+        super().__init__()
+        self.network = network
+
+    def loss(self, image: Tensor, example: DetectionExample) -> tuple[Tensor, Outputs]:
+        torch.manual_seed(example.seed)
+        boxes, classes = example.objects[:, :4], example.objects[:, 4]
+        by_name = self.network.losses([image], [example.edge], [boxes], [classes])
+        losses = torch.stack([by_name[name] for name in LOSSES])
+        return losses.sum(), {"losses": losses[None]}
+
+
 class DetectionTraining(FinetuneTask[FasterRCNN]):
     """Trains Faster R-CNN on boxes, and tests it once after the last update.
 
@@ -66,45 +78,28 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         assert ranks.plan.statistics_batch == 1, "images must not share batch statistics"
         # images differ in size, and cuDNN would search for the fastest algorithm again for each new size
         torch.backends.cudnn.benchmark = False
-        self.spec, self.device, self.ranks, self.total = spec, ranks.device, ranks, spec.steps
+        self.spec, self.device = spec, ranks.device
         self._dataset = dataset
-        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, examples_to_device, ranks)
+        feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, examples_to_device, ranks)
         torch.manual_seed(spec.seed)
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
         network.to(self.device, torch.get_default_dtype()).train()
-        super().__init__(spec, self._feed, network, network.encoder, network.proposals, network.regions)
-        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
-        self._last: Tensor | None = None  # the four losses of the last update, in the order of LOSSES
+        super().__init__(spec, feed, network, BoxDetection(network), spec.steps, ranks)
 
     def learning_rate(self, step: int) -> float:
         spec = self.spec
         rising = min(1.0, step / spec.warmup_steps) if spec.warmup_steps else 1.0
         return rising * step_decay(step, self.total, spec.learning_rate, spec.drops)
 
-    def feed(self, first: int) -> Iterator[list[DetectionExample]]:
-        return self._feed.batches(first, self.total)
-
     def update(self, step: int, batch: list[DetectionExample]) -> None:
-        seen = []
+        images = copy_arrays_to_device({"images": np.array([example.number for example in batch])}, self.device)[
+            "images"
+        ]
+        self.train_on(step, [(self._image(example.pixels), example) for example in batch], images)
 
-        def losses() -> Iterator[Tensor]:
-            for example in batch:
-                parts = self._losses(example)
-                seen.append(parts.detach())
-                yield parts.sum()
-
-        descend(self, self, step, losses(), self.ranks)
-        self._last = torch.stack(seen).mean(0)
-        if step < invariants.CHECKED_UPDATES:
-            numbers = {"images": np.array([example.number for example in batch])}
-            self._first.keep(step, copy_arrays_to_device(numbers, self.device)["images"], self._last.sum())
-
-    def last_metrics(self) -> dict[str, float]:
-        """Return the total loss and the four losses of which it is the sum."""
-        assert self._last is not None, "diagnostics follow an update"
-        self._first.look()
-        numbers = descended(self._last.sum(), self, self.updates, self.ranks)
-        return numbers | dict(zip(LOSSES, self.ranks.average(self._last).tolist(), strict=True))
+    def output_metrics(self, outputs: Outputs) -> dict[str, float]:
+        """Return the four losses of which the loss is the sum."""
+        return dict(zip(LOSSES, self.ranks.average(outputs["losses"].mean(0)).tolist(), strict=True))
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
@@ -115,13 +110,6 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         edge = longest_edge(float(drawn[DrawIndex.EDGE]), self.spec.edges)
         seed = int(drawn[DrawIndex.SAMPLES] * 2**53)  # keep all 53 bits of the random number
         return DetectionExample(number, pixels, torch.from_numpy(decode_boxes(target)), edge, seed)
-
-    def _losses(self, example: DetectionExample) -> Tensor:
-        """Return the four losses of one image, in the order of LOSSES."""
-        torch.manual_seed(example.seed)
-        boxes, classes = example.objects[:, :4], example.objects[:, 4]
-        found = self.network.losses([self._image(example.pixels)], [example.edge], [boxes], [classes])
-        return torch.stack([found[name] for name in LOSSES])
 
     def _image(self, pixels: Tensor) -> Tensor:
         """Return the normalised image, (3, H, W)."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -18,22 +18,20 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import selection_metric
-from harness.methods.supervised import multilabel_bce, smoothed_cross_entropy
+from harness.methods.base import Outputs
+from harness.methods.supervised import Supervised
 from harness.models import norm
 from harness.models.heads import Classifier
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors, save_tensors
-from harness.specs.datasets import DATASETS, RecordType
+from harness.specs.datasets import DATASETS
 from harness.specs.finetune import FinetuneSpec
-from harness.training import invariants
 from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
-from harness.training.precision import forward_in_precision, parameter_dtype
+from harness.training.precision import parameter_dtype
 from harness.training.schedules import cosine_decay, peak_learning_rate, total_updates
-from harness.training.step import descend
-from harness.training.supervised import diagnosed
 
 
 @torch.no_grad()
@@ -86,40 +84,24 @@ class Finetuning(FinetuneTask[Classifier]):
 
     def __init__(self, spec: FinetuneSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
         check_classes(dataset, spec.data.train)
-        self.spec, self.ranks, self._dataset = spec, ranks, dataset
-        self._feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
+        self.spec, self._dataset = spec, dataset
+        feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks)
-        self._loss = loss_of(dataset.facts.record)
-        self.total = count_updates(spec, self._feed.images)
+        total = count_updates(spec, feed.images)
         torch.manual_seed(spec.seed)
         network = Classifier(encoder, dataset.classes)
         network.to(ranks.device, parameter_dtype(spec.precision)).train()
-        norm.set_process_group(network, ranks.group)
         if spec.statistics_steps is not None:
-            norm.set_momentum(network, batch_norm_momentum(spec.statistics_steps, self._feed.images, spec.batch))
-        super().__init__(spec, self._feed, network, network.encoder, network.classifier)
-        self.compile_for(ranks.plan.microbatch, spec.data.image_size, spec.data.image_size, spec.precision)
-        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
-        self._last: tuple[Tensor, Tensor] | None = None  # the loss and the training accuracy of the last update
+            norm.set_momentum(network, batch_norm_momentum(spec.statistics_steps, feed.images, spec.batch))
+        super().__init__(spec, feed, network, Supervised(network, dataset.classes), total, ranks)
+        self.compile_for(ranks.plan.microbatch, spec.data.image_size, spec.data.image_size)
 
     def learning_rate(self, step: int) -> float:
         return cosine_decay(step, self.total, peak_learning_rate(self.spec.learning_rate, self.spec.batch))
 
-    def feed(self, first: int) -> Iterator[TrainingBatch]:
-        return self._feed.batches(first, self.total)
-
     def update(self, step: int, batch: TrainingBatch) -> None:
-        seen = []
-
-        def losses() -> Iterator[Tensor]:
-            for (view,), labels in zip(batch.groups, batch.labels.split(self.ranks.plan.microbatch), strict=True):
-                seen.append(forward_in_precision(self.network, view, self.spec.precision))
-                yield self._loss(seen[-1], labels)
-
-        loss = descend(self, self, step, losses(), self.ranks)
-        self._last = loss, named_rightly(torch.cat(seen), batch.labels)
-        self._first.keep(step, batch.images, loss)
-        if self.spec.hopeless_points is not None and self.updates == max(1, self.total // 2):
+        self.train_on(step, batch.labelled_groups(), batch.images)
+        if self.spec.hopeless_points is not None and self.state.step == max(1, self.total // 2):
             self._end_if_hopeless(self.spec.hopeless_points)
 
     def _end_if_hopeless(self, points: float) -> None:
@@ -127,12 +109,10 @@ class Finetuning(FinetuneTask[Classifier]):
         self.network.train()
         guessed = chance_score(self._dataset, self.spec.data.select)
         if score < guessed + points:
-            raise NearChanceError(self.updates, score, guessed)
+            raise NearChanceError(self.state.step, score, guessed)
 
-    def last_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "diagnostics follow an update"
-        self._first.look()
-        return diagnosed(self._last, self, self.updates, self.ranks)
+    def output_metrics(self, outputs: Outputs) -> dict[str, float]:
+        return {"train_top1": self.ranks.percentage(outputs["correct"])}
 
     def results(self) -> dict[str, float]:
         """Return the score on the held-out split, without images that were also used for training."""
@@ -160,22 +140,6 @@ def load_finetuned_test(
     network.to(ranks.device).eval()
     scorer = Scorer(dataset, spec.data.image_size, ranks)
     return lambda: scorer.scores(spec.data.test, 1, partial(predict_logits, network))[0]
-
-
-def loss_of(record: RecordType) -> Callable[[Tensor, Tensor], Tensor]:
-    """Return the loss function for logits and labels.
-
-    Labels are either one class per image or a flag for each class.
-    """
-    return multilabel_bce if record == "labels" else partial(smoothed_cross_entropy, smoothing=0.0)
-
-
-def named_rightly(logits: Tensor, labels: Tensor) -> Tensor:
-    """Return the fraction of images for which the class with the highest logit is correct."""
-    first = logits.argmax(1)
-    if labels.ndim == 1:
-        return (first == labels).double().mean()
-    return (labels.gather(1, first[:, None]) == PRESENT).double().mean()
 
 
 def chance_score(dataset: Dataset, split: str) -> float:

@@ -15,8 +15,8 @@ from harness.data.loading.batch import Integers, classifier_labels
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics import classification
+from harness.methods.supervised import Supervised
 from harness.training.distributed import Ranks
-from harness.training.supervised import Supervised
 
 SCORE_BATCH = 256
 
@@ -70,10 +70,10 @@ class Scorer:
                 yield rows[batch.offset.start : batch.offset.stop], view, classifier_labels(batch, data.facts.record)
 
 
-def own_accuracy(task: Supervised, scorer: Scorer) -> dict[str, float]:
+def own_accuracy(method: Supervised, scorer: Scorer) -> dict[str, float]:
     """Return the test accuracy of the classifier that supervised training has trained together with the encoder."""
-    (found,) = scorer.scores("test", 1, lambda view: task.logits(view)[None])
-    return {f"{task.name}.{name}": found[name] for name in ("top1", "top5")}
+    (found,) = scorer.scores("test", 1, lambda view: method.predict_logits(view)[None])
+    return {f"pretrain.{name}": found[name] for name in ("top1", "top5")}
 
 
 def _centre_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn import functional as F
 
 from harness.data.loading.dense_loader import DenseLoader
@@ -16,19 +16,30 @@ from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.mean_iou import IouTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, selection_metric
-from harness.models import norm
+from harness.methods.base import Method, Outputs
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
 from harness.specs.segmentation import SegmentationSpec
-from harness.training import invariants
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
 from harness.training.schedules import step_decay
-from harness.training.step import descend
-from harness.training.supervised import descended
 
 SCORE_BATCH = 16
+
+
+class PixelClassification(Method):
+    """Trains a network to predict the class of every pixel that has one."""
+
+    def __init__(self, network: FCN) -> None:
+        super().__init__()
+        self.network = network
+
+    def loss(self, images: Tensor, masks: Tensor) -> tuple[Tensor, Outputs]:
+        logits = self.network(images)
+        # VOID pixels are never correct, because no predicted class has this value
+        counts = {"pixels": (masks != VOID).sum((1, 2)), "correct": (logits.argmax(1) == masks).sum((1, 2))}
+        return pixel_cross_entropy(logits, masks, void=VOID, gather=self.gather), counts
 
 
 class SegmentationTraining(FinetuneTask[FCN]):
@@ -40,48 +51,25 @@ class SegmentationTraining(FinetuneTask[FCN]):
     name = "segmentation"
 
     def __init__(self, spec: SegmentationSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
-        self.spec, self.ranks, self.total = spec, ranks, spec.steps
+        self.spec = spec
         self._dataset, self._device = dataset, ranks.device
         crop = SegmentationTrainTransform(spec.crop, spec.scales, spec.flip, spec.seed)
-        self._feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskBatch.stack, ranks)
+        feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskBatch.stack, ranks)
         torch.manual_seed(spec.seed)
         network = FCN(encoder, dataset.classes)
         network.to(self._device).train()
-        norm.set_process_group(network, ranks.group)
-        head = nn.ModuleList([network.head, network.classifier])
-        super().__init__(spec, self._feed, network, network.encoder, head)
-        self.compile_for(ranks.plan.microbatch, spec.crop, spec.crop, spec.precision)
-        self._first = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks)
-        # of the last update: the loss, the number of pixels that have a class, and how many were classified correctly
-        self._last: tuple[Tensor, Tensor, Tensor] | None = None
+        super().__init__(spec, feed, network, PixelClassification(network), spec.steps, ranks)
+        self.compile_for(ranks.plan.microbatch, spec.crop, spec.crop)
 
     def learning_rate(self, step: int) -> float:
         return step_decay(step, self.total, self.spec.learning_rate, self.spec.drops)
 
-    def feed(self, first: int) -> Iterator[MaskBatch]:
-        return self._feed.batches(first, self.total)
-
     def update(self, step: int, batch: MaskBatch) -> None:
-        seen = []
+        self.train_on(step, [(self._images(batch), batch.masks)], batch.numbers)
 
-        def losses() -> Iterator[Tensor]:
-            logits = self.network(self._images(batch))
-            seen.append(logits.detach())
-            yield pixel_cross_entropy(logits, batch.masks, void=VOID, gather=self.ranks.gather)
-
-        loss = descend(self, self, step, losses(), self.ranks)
-        # VOID pixels are not counted, because no predicted class has this value
-        named = (seen[0].argmax(1) == batch.masks).sum().double()
-        self._last = loss, (batch.masks != VOID).sum().double(), named
-        self._first.keep(step, batch.numbers, loss)
-
-    def last_metrics(self) -> dict[str, float]:
-        assert self._last is not None, "diagnostics follow an update"
-        self._first.look()
-        loss, pixels, named = self._last
-        numbers = descended(loss, self, self.updates, self.ranks)
-        shown, right = (float(self.ranks.average(each)) for each in (pixels, named))
-        return {**numbers, "train_pixels": 100 * right / max(shown, 1.0)}
+    def output_metrics(self, outputs: Outputs) -> dict[str, float]:
+        pixels, correct = (float(self.ranks.average(outputs[name].sum().double())) for name in ("pixels", "correct"))
+        return {"train_pixels": 100 * correct / max(pixels, 1.0)}
 
     def results(self) -> dict[str, float]:
         """Return the score on the held-out split."""

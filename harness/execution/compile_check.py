@@ -33,8 +33,7 @@ from harness.training.compilation import (
 )
 from harness.training.distributed import broadcast_from_rank0, gather_objects, world_and_rank
 from harness.training.pretraining import Pretraining
-from harness.training.state import State, SupervisedState, copied
-from harness.training.supervised import Supervised
+from harness.training.state import TrainingState
 
 TRIAL_UPDATES = 4
 # The difference between the results of a compiled and a plain update is divided by the change that the update makes.
@@ -44,7 +43,7 @@ LEAST_ROUNDINGS = 100
 SUMS, SUMS_SHARE = ("loss", "length of the gradient", "running statistics"), 0.2
 
 # a function of a training's state and the number of the update; it executes the update and returns the loss
-UpdateFunction = Callable[[State | SupervisedState, int], Tensor]
+UpdateFunction = Callable[[TrainingState, int], Tensor]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,7 +81,7 @@ class CompileCheck:
 
 
 def compile_if_verified(
-    task: Pretraining | Supervised,
+    task: Pretraining,
     key: str,
     runs: RunsFolder,
     device: torch.device,
@@ -100,43 +99,41 @@ def compile_if_verified(
     facts = _facts(task, device)
     digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
     path = runs.path.parent / UPDATE_CHECKS_FOLDER / f"{digest}.json"
-    found = broadcast_from_rank0(lambda: _read_earlier_check(path))
-    if found is None:
-        found = _compare_on_all_ranks(task, note, backend)
-        if found is None:
+    check = broadcast_from_rank0(lambda: _read_earlier_check(path))
+    if check is None:
+        check = _compare_on_all_ranks(task, note, backend)
+        if check is None:
             return False
         if world_and_rank()[1] == 0:
-            told = {"facts": facts, "run": key, "updates": task.total, "found": asdict(found)}
+            content = {"facts": facts, "run": key, "updates": task.total, "found": asdict(check)}
             # `harness plan` reads the entry "agrees"
-            write_json(path, told | {"agrees": found.agrees(task.spec.precision)})
-    if not found.agrees(task.spec.precision):
-        off = ", ".join(f"{name} {difference:.2g}" for name, difference in found.differences.items())
+            write_json(path, content | {"agrees": check.agrees(task.spec.precision)})
+    if not check.agrees(task.spec.precision):
+        off = ", ".join(f"{name} {difference:.2g}" for name, difference in check.differences.items())
         note(f"updates are not compiled, because compiled ones differ from plain torch (relative: {off}): {path}")
-    elif found.compiled_update_s < found.plain_update_s:
+    elif check.compiled_update_s < check.plain_update_s:
         compile_networks(task.state, backend)
         return True
     return False
 
 
-def _compare_on_all_ranks(
-    task: Pretraining | Supervised, note: Callable[[str], None], backend: Backend
-) -> CompileCheck | None:
+def _compare_on_all_ranks(task: Pretraining, note: Callable[[str], None], backend: Backend) -> CompileCheck | None:
     """Compare updates on all ranks; return the worst of their results, or None if the trial has failed on any rank."""
     own: CompileCheck | str
     try:
         own = compare_compiled_updates(task.state, task.trial_update, backend)
     except Exception as error:  # the compiler may fail in many ways, and memory may be too small
         own = f"{type(error).__name__}: {error}".partition("\n")[0]
-    found = gather_objects(own)
-    if reasons := [one for one in found if isinstance(one, str)]:
+    check = gather_objects(own)
+    if reasons := [one for one in check if isinstance(one, str)]:
         note(f"updates are not compiled, because a trial failed ({reasons[0]})")
         return None
     return CompileCheck(
-        **{part.name: _worst([getattr(one, part.name) for one in found]) for part in fields(CompileCheck)}
+        **{part.name: _worst([getattr(one, part.name) for one in check]) for part in fields(CompileCheck)}
     )
 
 
-def _facts(task: Pretraining | Supervised, device: torch.device) -> dict[str, object]:
+def _facts(task: Pretraining, device: torch.device) -> dict[str, object]:
     """Return everything that affects the compiled code of an update."""
     spec, plan = task.spec, task.ranks.plan
     return {
@@ -163,20 +160,23 @@ def _read_earlier_check(path: Path) -> CompileCheck | None:
 
 
 def compare_compiled_updates(
-    state: State | SupervisedState, make: UpdateFunction, backend: Backend = "inductor"
+    state: TrainingState, update: UpdateFunction, backend: Backend = "inductor"
 ) -> CompileCheck:
     """Compare compiled updates with updates that are not compiled.
 
     All updates work on copies of `state`, which does not change.
     """
-    plain = copied(state)
+    plain = state.copy()
     rows = []
     for number in range(TRIAL_UPDATES):
         damp_residuals(plain.networks)
-        fast = copied(plain)
+        fast = plain.copy()
         compile_networks(fast, backend)
         statistics, target = _statistics(plain), _target(plain)
-        (fast_loss, fast_s), (plain_loss, plain_s) = _time_update(make, fast, number), _time_update(make, plain, number)
+        (fast_loss, fast_s), (plain_loss, plain_s) = (
+            _time_update(update, fast, number),
+            _time_update(update, plain, number),
+        )
         differences = (
             abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss is a difference that can be 0
             _distance(_gradient(fast), _gradient(plain)),
@@ -197,26 +197,27 @@ def compare_compiled_updates(
     )
 
 
-def _time_update(make: UpdateFunction, state: State | SupervisedState, number: int) -> tuple[float, float]:
+def _time_update(update: UpdateFunction, state: TrainingState, number: int) -> tuple[float, float]:
     began = time.monotonic()
-    loss = float(make(state, number))  # converting the loss to a number waits until the device has finished
+    loss = float(update(state, number))  # converting the loss to a number waits until the device has finished
     return loss, time.monotonic() - began
 
 
-def _gradient(state: State | SupervisedState) -> Tensor:
-    return torch.cat([parameter.grad.flatten() for parameter in state.parameters() if parameter.grad is not None])
+def _gradient(state: TrainingState) -> Tensor:
+    return torch.cat(
+        [parameter.grad.flatten() for parameter in state.trained_parameters() if parameter.grad is not None]
+    )
 
 
-def _statistics(state: State | SupervisedState) -> Tensor:
+def _statistics(state: TrainingState) -> Tensor:
     """Return a copy of the running statistics of all networks."""
     layers = [layer for network in state.networks for layer in find_batch_norms(network)]
     return _concatenate([tensor for layer in layers for tensor in (layer.running_mean, layer.running_var)])
 
 
-def _target(state: State | SupervisedState) -> Tensor:
-    """Return a copy of the target network's weights, or a single 0 if there is no target network."""
-    network = state.target.network if isinstance(state, State) else None
-    return _concatenate([] if network is None else list(network.parameters()))
+def _target(state: TrainingState) -> Tensor:
+    """Return a copy of the weights that no gradient changes, such as a target network's; a single 0 if there are none."""
+    return _concatenate([parameter for parameter in state.method.parameters() if not parameter.requires_grad])
 
 
 def _concatenate(tensors: list[Tensor]) -> Tensor:

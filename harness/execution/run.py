@@ -27,7 +27,7 @@ from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import discard_copy
 from harness.execution.progress_file import read_progress
 from harness.execution.run_observer import never_stop
-from harness.methods.own_method import OwnMethod
+from harness.methods.supervised import Supervised
 from harness.models.resnet import enable_recomputation
 from harness.specs.datasets import register_own_datasets
 from harness.specs.pretraining import PretrainSpec
@@ -37,8 +37,7 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.training import loop
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import prepare_device, run_precision
-from harness.training.pretraining import Pretraining, pretraining_task
-from harness.training.supervised import Supervised
+from harness.training.pretraining import Pretraining
 
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
@@ -139,9 +138,8 @@ def _final_records(group: Sequence[ActiveRun], context: RunContext) -> Iterator[
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     """Pretrain an encoder and save it; return the final record."""
     knn = build_online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
-    task = pretraining_task(spec, run.dataset, run.ranks, run.context.online_classifier, knn)
-    if isinstance(task, Pretraining) and spec.objective.method is not None:
-        task.state.method = OwnMethod(spec.objective, run.runs.run_folder(run.record.key) / METHOD_COPY_NAME)
+    method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
+    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, knn, method_file)
     if run.context.recomputes:
         enable_recomputation(task.state.networks)
     task.verify_prefetching(run.observer.note)
@@ -150,8 +148,8 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / "encoder.safetensors")
     results = task.results()
-    if isinstance(task, Supervised):
-        results |= own_accuracy(task, Scorer(run.dataset, spec.data.image_size, run.ranks))
+    if isinstance(task.state.method, Supervised):
+        results |= own_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
     environment = run.record.environment | {"compiled": compiled}
     return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost, environment=environment)
 

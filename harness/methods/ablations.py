@@ -1,14 +1,12 @@
-"""Compute the loss that a run's spec defines for a pair of views, such as the loss of BYOL, SimCLR or RAFT.
+"""The ablations of BYOL that use no negatives: other targets and predictors, and other normalisations in the loss.
 
-The best linear predictor for a batch (BYOL's Appendix J.2) can replace the trained predictor.
-
-RAFT's loss brings the predictions of the two views closer together, and moves the online network away from its target.
-Variants of BYOL's loss normalise projections as in Table 20 (Appendix G.6) of the BYOL paper, instead of dividing them
-by their length.
+These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR, RAFT and a user's own loss have the same choice
+of networks, and replace only `compare`.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Literal
 
@@ -16,50 +14,78 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.methods.byol import l2_normalize
-from harness.methods.raft import align_loss
-from harness.methods.simclr import infonce_loss
-from harness.specs.pretraining import ObjectiveSpec
+from harness.methods.base import Method, Outputs
+from harness.methods.byol import TargetNetwork, cosine_tau, l2_normalize, regression_loss
+from harness.methods.optimal_predictor import least_squares_prediction
+from harness.models.heads import EncoderWithProjector, build_predictor
+from harness.specs.pretraining import PretrainSpec
 
 VARIANCE_EPSILON = (
     1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
 )
 
 
-def pair_loss(
-    objective: ObjectiveSpec,
-    predictions: tuple[Tensor, Tensor],
-    targets: tuple[Tensor, Tensor],
-    *,
-    gather: Callable[[Tensor], Tensor],
-    offset: int,
-) -> Tensor:
-    """Return the loss of this process; the total loss is the mean over all processes that share batch statistics.
+class Ablation(Method):
+    """BYOL with the predictor, the target and the normalisation that the spec's objective chooses.
 
-    Args:
-        objective: The loss that the run's spec defines. If `scaled` is false, the result is (loss - 4) / (2
-            temperature). For beta = 1, this is the loss of SimCLR's released code, which is twice the mean of NT-Xent
-            over 2B views.
-        predictions: Predictions of both views or, without a predictor, their online projections.
-        targets: Target projections of both views.
-        gather: A function that concatenates a tensor over the processes that share batch statistics, and passes
-            gradients back.
-        offset: Position of this process's images in the result of `gather`.
+    `objective.target` says where the target projections come from:
 
+    ema            a moving average of the online network, as in BYOL
+    constant       a copy of the initial online network
+    stop_gradient  the online projections without their gradient, which needs no second network
+    online         the online projections with their gradient
     """
-    p1, p2 = predictions
-    if objective.tangential:
-        p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
-    if objective.name == "align":
-        assert objective.cross_model is not None, "align has a weight of the cross-model loss"
-        return align_loss(p1, p2, *targets, cross_model=objective.cross_model)
-    if objective.normalization != "l2":
-        return distance_loss(p1, p2, *targets, normalization=objective.normalization, gather=gather)
-    beta, temperature = objective.beta, objective.temperature
-    loss = infonce_loss(p1, p2, *targets, beta=beta, temperature=temperature, gather=gather, offset=offset)
-    if objective.scaled or temperature is None:
-        return loss
-    return (loss - 4) / (2 * temperature)
+
+    views = 2
+
+    def __init__(self, spec: PretrainSpec) -> None:
+        super().__init__()
+        self.objective = spec.objective
+        self.online = EncoderWithProjector(spec.model)
+        self.predictor = None if spec.model.predictor is None else build_predictor(spec.model)
+        self.target = TargetNetwork(self.online) if spec.objective.target in ("ema", "constant") else None
+
+    def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
+        (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)
+
+        if self.target is not None:
+            with torch.no_grad():
+                t1, t2 = self.run_network(self.target, view1, view2)
+        elif self.objective.target == "stop_gradient":
+            t1, t2 = z1.detach(), z2.detach()
+        else:
+            t1, t2 = z1, z2
+
+        if self.objective.predictor_fit == "least_squares":
+            p1 = least_squares_prediction(z1, t2, gather=self.gather)
+            p2 = least_squares_prediction(z2, t1, gather=self.gather)
+        elif self.predictor is not None:
+            p1, p2 = self.run_network(self.predictor, z1, z2)
+        else:
+            p1, p2 = z1, z2
+
+        loss = self.compare(p1, p2, t1, t2)
+        return loss, {"representations": y1, "projections": z1, "predictions1": p1, "predictions2": p2}
+
+    def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
+        """Return the loss of this process for the predictions p and the target projections t of both views."""
+        if self.objective.tangential:
+            p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
+        if self.objective.normalization == "l2":
+            return regression_loss(p1, t2) + regression_loss(p2, t1)
+        return distance_loss(p1, p2, t1, t2, normalization=self.objective.normalization, gather=self.gather)
+
+    def after_update(self, step: int, total: int) -> None:
+        tau_base = self.objective.tau_base
+        if self.target is not None and tau_base is not None:
+            rises = self.objective.tau_schedule == "cosine"
+            self.target.follow(self.online, cosine_tau(step, total, tau_base) if rises else tau_base)
+
+    def metrics(self) -> dict[str, float]:
+        return {"ema_updates": 0.0} if self.target is None else self.target.metrics()
+
+    def loss_range(self) -> tuple[float, float]:
+        return 0.0, 8.0 if self.objective.normalization == "l2" else math.inf
 
 
 def distance_loss(
@@ -71,7 +97,7 @@ def distance_loss(
     normalization: Literal["layer", "batch", "none"],
     gather: Callable[[Tensor], Tensor],
 ) -> Tensor:
-    """Return 1/B sum_i |n(p_i) - n(z'_i)|^2, summed over both directions; `normalization` determines n.
+    """Return 1/B sum_i |n(p_i) - n(z'_i)|^2, summed over both directions; `normalization` determines n (Table 20).
 
     If `normalization` is `none`, n(x) = x. For `layer` and `batch`, n is layer norm or batch norm without parameters,
     divided by sqrt(d), where d is the number of features. With `layer`, every vector then has the length 1. With
@@ -101,9 +127,9 @@ def _mean_squared_distance(p: Tensor, z: Tensor) -> Tensor:
 def keep_tangential_gradient(x: Tensor) -> Tensor:
     """Return `x` unchanged, but remove the part of its gradient that would change the length of `x`.
 
-    A gradient g becomes g - <g, u> u with u = unit(x). For vectors of length 1, this function replaces the gradient of
+    A gradient g becomes g - <g, u> u with u = x / |x|. For vectors of length 1, this function replaces the gradient of
     |z - x|^2 by that of the RAFT paper's |z - a x|^2 / a with a = stop_gradient(<z, x>). If a loss depends on `x` only
-    through unit(x), this function does not change its gradient.
+    through u, this function does not change its gradient.
     """
     still = x.detach()
     u = l2_normalize(still)

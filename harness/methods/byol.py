@@ -1,19 +1,102 @@
-"""BYOL."""
+"""Bootstrap Your Own Latent (Grill et al. 2020, Algorithm 1).
+
+An online network learns to predict, from one augmented view of an image, what a target network makes of another view.
+The target network is a moving average of the online network. For each batch, `train_step` in harness/training/step.py
+calls `loss`, lets the optimizer change the online network and the predictor, and then calls `after_update`.
+"""
 
 from __future__ import annotations
 
-import torch
-from torch import Tensor
+import copy
+import math
 
-# as in the released code, a vector with a squared length below EPSILON is divided by a constant, so that 0 stays 0
+import torch
+from torch import Tensor, nn
+
+from harness.methods.base import Method, Outputs
+from harness.models.heads import EncoderWithProjector, build_predictor
+from harness.specs.pretraining import PretrainSpec
+
+# as in the released code, a shorter vector is divided by a constant instead of its length, so that 0 stays 0
 MIN_SQUARED_LENGTH = 1e-12
 
 
-def l2_normalize(x: Tensor) -> Tensor:
-    """Divide every row by its length, so that its new length is 1."""
-    return x * torch.rsqrt(x.square().sum(1, keepdim=True).clamp_min(MIN_SQUARED_LENGTH))
+class BYOL(Method):
+    """BYOL as in Algorithm 1; the paper's changes to it are in ablations.py and simclr.py."""
+
+    views = 2
+
+    def __init__(self, spec: PretrainSpec) -> None:
+        super().__init__()
+        assert spec.objective.tau_base is not None, "BYOL's target is a moving average"
+        self.online = EncoderWithProjector(spec.model)  # encoder f and projector g, with the weights theta
+        self.predictor = build_predictor(spec.model)  # q
+        self.target = TargetNetwork(self.online)  # f and g again, with the weights xi
+        self.tau_base = spec.objective.tau_base
+
+    def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
+        """Predict the target projection t of each view from the online projection z of the other view."""
+        (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)  # y = f(view), z = g(y)
+        p1, p2 = self.run_network(self.predictor, z1, z2)
+        with torch.no_grad():
+            t1, t2 = self.run_network(self.target, view1, view2)
+        loss = regression_loss(p1, t2) + regression_loss(p2, t1)
+        return loss, {"representations": y1, "projections": z1, "predictions1": p1, "predictions2": p2}
+
+    def after_update(self, step: int, total: int) -> None:
+        """Move the target network towards the online network, which the optimizer has just changed."""
+        self.target.follow(self.online, cosine_tau(step, total, self.tau_base))
+
+    def metrics(self) -> dict[str, float]:
+        return self.target.metrics()
+
+    def loss_range(self) -> tuple[float, float]:
+        return 0.0, 8.0
 
 
 def regression_loss(p: Tensor, z: Tensor) -> Tensor:
-    """Return Equation 2: the mean over the batch of |unit(p) - unit(z)|^2 = 2 - 2 cos(p, z), between 0 and 4."""
+    """Return Equation 2: the mean over the batch of |p/|p| - z/|z||^2 = 2 - 2 cos(p, z), between 0 and 4."""
     return (2 - 2 * (l2_normalize(p) * l2_normalize(z)).sum(1)).mean()
+
+
+def l2_normalize(x: Tensor) -> Tensor:
+    """Divide every row by its length."""
+    return x * torch.rsqrt(x.square().sum(1, keepdim=True).clamp_min(MIN_SQUARED_LENGTH))
+
+
+def cosine_tau(step: int, total: int, tau_base: float) -> float:
+    """Return the decay rate for update k of K, which rises to 1: tau = 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2."""
+    return 1 - (1 - tau_base) * (math.cos(math.pi * min(step / total, 1)) + 1) / 2
+
+
+class TargetNetwork(nn.Module):
+    """A copy of the online network that gets no gradient; it has its own batch statistics and running statistics."""
+
+    def __init__(self, online: EncoderWithProjector) -> None:
+        super().__init__()
+        self.network = copy.deepcopy(online).requires_grad_(False)
+        self.updates = 0  # how often `follow` was called
+        self.tau: float | None = None  # the decay rate of the last call
+
+    def forward(self, view: Tensor) -> Tensor:
+        """Return the target projections of a view."""
+        projections: Tensor = self.network(view)[1]
+        return projections
+
+    @torch.no_grad()
+    def follow(self, online: EncoderWithProjector, tau: float) -> None:
+        """Apply Equation 1 to all weights: xi <- tau xi + (1 - tau) theta."""
+        torch._foreach_lerp_(list(self.network.parameters()), list(online.parameters()), 1 - tau)
+        self.updates, self.tau = self.updates + 1, tau
+
+    def metrics(self) -> dict[str, float]:
+        """Return the number of updates of the moving average, and the decay rate of the last one."""
+        return {"ema_updates": float(self.updates)} | ({} if self.tau is None else {"tau": self.tau})
+
+    def get_extra_state(self) -> Tensor:
+        """Return what torch adds to the weights in a checkpoint."""
+        return torch.tensor(self.updates, device="cpu")
+
+    def set_extra_state(self, state: Tensor) -> None:
+        """Restore what `get_extra_state` has returned."""
+        self.updates = int(state)

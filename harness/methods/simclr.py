@@ -1,21 +1,47 @@
-"""BYOL's loss, and the InfoNCE losses of the paper's Section 5, which connect it to SimCLR's loss.
+"""SimCLR (Chen et al. 2020), and the steps between it and BYOL in Section 5 of the BYOL paper.
 
-Call these functions with tensors in float32 or higher precision, outside torch's autocast, because cosines are divided
-by a small temperature.
+SimCLR itself has beta = 1, no predictor, and the online projections as its targets. The loss must be computed in float32
+or higher precision, outside torch's autocast, because cosines are divided by a small temperature.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 import torch
 from torch import Tensor
 
+from harness.methods.ablations import Ablation, keep_tangential_gradient
+from harness.methods.base import gather_in_one_process
 from harness.methods.byol import l2_normalize, regression_loss
+from harness.specs.pretraining import PretrainSpec
 
 
-def _itself(z: Tensor) -> Tensor:
-    return z
+class SimCLR(Ablation):
+    """Adds negatives to BYOL's loss: the views of all other images that share batch statistics, with the weight beta."""
+
+    def __init__(self, spec: PretrainSpec) -> None:
+        super().__init__(spec)
+        assert spec.objective.temperature is not None, "negatives need a temperature"
+        self.temperature = spec.objective.temperature
+        self.negatives = 2 * spec.schedule.statistics_batch - 1
+
+    def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
+        if self.objective.tangential:
+            p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
+        beta, temperature = self.objective.beta, self.temperature
+        loss = infonce_loss(p1, p2, t1, t2, beta=beta, temperature=temperature, gather=self.gather, offset=self.offset)
+        # for beta = 1, the unscaled loss is that of SimCLR's released code: twice the mean of NT-Xent over 2B views
+        return loss if self.objective.scaled else (loss - 4) / (2 * temperature)
+
+    def loss_range(self) -> tuple[float, float]:
+        """Return BYOL's range, 0 to 8, plus that of the negatives' term, in which every cosine is between -1 and 1."""
+        temperature = self.temperature
+        weight = 2 * 2 * temperature * self.objective.beta
+        low = weight * (math.log(self.negatives) - 1 / temperature)
+        high = 8 + weight * (math.log(self.negatives) + 1 / temperature)
+        return (low, high) if self.objective.scaled else ((low - 4) / (2 * temperature), (high - 4) / (2 * temperature))
 
 
 def infonce_loss(
@@ -26,7 +52,7 @@ def infonce_loss(
     *,
     beta: float,
     temperature: float | None,
-    gather: Callable[[Tensor], Tensor] = _itself,
+    gather: Callable[[Tensor], Tensor] = gather_in_one_process,
     offset: int = 0,
 ) -> Tensor:
     """Return the negative of the InfoNCE objective in Section 5 plus a constant of 4, summed over both directions.
@@ -62,10 +88,10 @@ def infonce_loss(
     if temperature is None:
         raise ValueError("beta is not 0, so there are negatives: they need a temperature")
     keys1, keys2 = gather(z1), gather(z2)
-    spread = _log_sum_exp_of_negatives(p1, keys1, keys2, temperature, offset) + _log_sum_exp_of_negatives(
+    repulsion = _log_sum_exp_of_negatives(p1, keys1, keys2, temperature, offset) + _log_sum_exp_of_negatives(
         p2, keys2, keys1, temperature, offset
     )
-    return loss + beta * 2 * temperature * spread
+    return loss + beta * 2 * temperature * repulsion
 
 
 def _log_sum_exp_of_negatives(p: Tensor, same: Tensor, other: Tensor, temperature: float, offset: int) -> Tensor:

@@ -1,11 +1,48 @@
-"""Loss functions for training with labels: a class, several classes, segmentation masks, and depth maps."""
+"""Supervised training of a classifier on one view of each image: the baseline of the paper, and its fine-tuning."""
 
 from __future__ import annotations
 
 import math
 
-from torch import Tensor
+import torch
+from torch import Tensor, nn
 from torch.nn import functional as F
+
+from harness.methods.base import Method, Outputs
+
+
+class Supervised(Method):
+    """Trains a network that returns logits; labels are a class for each image, or a flag for each image and class."""
+
+    uses_labels = True
+
+    def __init__(self, network: nn.Module, classes: int, label_smoothing: float = 0.0) -> None:
+        super().__init__()
+        self.network, self.classes, self.label_smoothing = network, classes, label_smoothing
+
+    def loss(self, view: Tensor, labels: Tensor) -> tuple[Tensor, Outputs]:
+        (logits,) = self.run_network(self.network, view)
+        if labels.ndim == 1:
+            loss = smoothed_cross_entropy(logits, labels, self.label_smoothing)
+        else:
+            loss = multilabel_bce(logits, labels)
+        return loss, {"correct": is_top1_correct(logits, labels)}
+
+    def loss_range(self) -> tuple[float, float]:
+        return smoothed_label_entropy(self.classes, self.label_smoothing), math.inf
+
+    @torch.no_grad()
+    def predict_logits(self, view: Tensor) -> Tensor:
+        """Return the network's logits for a batch of images, computed with its running statistics."""
+        logits: Tensor = self.network.eval()(view.to(next(self.parameters()).dtype))
+        self.network.train()
+        return logits
+
+
+def is_top1_correct(logits: Tensor, labels: Tensor) -> Tensor:
+    """Return for each image whether it shows the class with the highest logit."""
+    best = logits.argmax(1)
+    return best == labels if labels.ndim == 1 else labels.gather(1, best[:, None])[:, 0] > 0
 
 
 def smoothed_cross_entropy(logits: Tensor, labels: Tensor, smoothing: float) -> Tensor:

@@ -1,16 +1,12 @@
-"""The networks of a pretraining run: encoder, projector, predictor and target network."""
+"""The networks that follow an encoder in pretraining: projector, predictor and classifier."""
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Literal
-
-import torch
 from torch import Tensor, nn
 
-from harness.models.norm import Norm, build_norm, find_batch_norms
+from harness.models.norm import Norm, build_norm
 from harness.models.resnet import ResNet, initialise_weights, scale_weights
+from harness.specs.pretraining import ModelSpec
 
 
 class MLP(nn.Module):
@@ -53,10 +49,6 @@ def _linear(inputs: int, outputs: int, *, bias: bool) -> nn.Linear:
     return layer
 
 
-if TYPE_CHECKING:
-    from harness.specs.pretraining import ModelSpec
-
-
 class EncoderWithProjector(nn.Module):
     """The encoder f and the projector g. The representation is y = f(x), and the projection is z = g(y)."""
 
@@ -94,13 +86,9 @@ def build_classifier(model: ModelSpec, classes: int) -> Classifier:
     return network
 
 
-def build_predictor(model: ModelSpec) -> MLP | None:
-    """Build the predictor q, which predicts target projections from online projections.
-
-    Return None if the model has no predictor.
-    """
-    if model.predictor is None:
-        return None
+def build_predictor(model: ModelSpec) -> MLP:
+    """Build the predictor q, which predicts target projections from online projections."""
+    assert model.predictor is not None, "the model has no predictor"
     head = MLP(model.projector[-1], model.predictor, norm=model.norm)
     if model.predictor_start == "identity":
         # `identity` is allowed only for a predictor that is a single layer with as many outputs as inputs
@@ -108,61 +96,3 @@ def build_predictor(model: ModelSpec) -> MLP | None:
         nn.init.eye_(layer.get_parameter("weight"))
     scale_weights(head, model.initial_scale)
     return head
-
-
-def pass_views(network: nn.Module, views: Sequence[Tensor], *, together: bool = False) -> list[Any]:
-    """Return the network's output for each view.
-
-    With `together`, all views pass through the network in a single batch. Before views are passed together, call
-    `set_views`, so that batch norm computes separate statistics for each view.
-    """
-    if not together:
-        return [network(view) for view in views]
-    made = network(torch.cat(list(views)))
-    if isinstance(made, Tensor):
-        return list(made.chunk(len(views)))
-    return list(zip(*(each.chunk(len(views)) for each in made), strict=True))
-
-
-class Target(nn.Module):
-    """Computes the target projections; `mode` is the setting Objective.target of the spec.
-
-    ema            a moving average of the online network's weights: xi <- tau xi + (1 - tau) theta
-    constant       a copy of the online network that never changes
-    stop_gradient  the projections of the online network without their gradient, which needs no second network
-    online         the projections of the online network with their gradient
-
-    In the modes `ema` and `constant`, the target network is a copy of the online network, and is not trained by
-    gradients. The target network computes its own batch statistics and running statistics. `update` changes only the
-    weights of the target network. In the modes `stop_gradient` and `online`, there is no target network, and the
-    state_dict is empty.
-    """
-
-    network: EncoderWithProjector | None
-
-    def __init__(
-        self, online: EncoderWithProjector, mode: Literal["ema", "constant", "stop_gradient", "online"]
-    ) -> None:
-        super().__init__()
-        self.mode = mode
-        self.network = None
-        if mode in ("ema", "constant"):
-            # process groups cannot be copied, so the target network uses the process groups of the online network
-            groups = {id(norm.group): norm.group for norm in find_batch_norms(online)}
-            self.network = copy.deepcopy(online, groups).requires_grad_(False).train()
-
-    def project(self, views: Sequence[Tensor], online: Sequence[Tensor], *, together: bool = False) -> list[Tensor]:
-        """Return the target projections of the views; `online` are the projections of the online network."""
-        if self.network is not None:
-            with torch.no_grad():
-                return [projection for _, projection in pass_views(self.network, views, together=together)]
-        return [z.detach() for z in online] if self.mode == "stop_gradient" else list(online)
-
-    @torch.no_grad()
-    def update(self, online: EncoderWithProjector, tau: float) -> None:
-        """If the mode is `ema`, update the target network's weights: xi <- tau xi + (1 - tau) theta.
-
-        Call this method after each update of the online network.
-        """
-        if self.mode == "ema" and self.network is not None:
-            torch._foreach_lerp_(list(self.network.parameters()), list(online.parameters()), 1 - tau)

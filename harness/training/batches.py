@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many images at a time
 
 T = TypeVar("T")
-PreparedImage = TypeVar("Made")
+PreparedImage = TypeVar("PreparedImage")
 
 
 class BatchFeed(ABC, Generic[T]):
@@ -120,6 +120,11 @@ class TrainingBatch:
     groups: list[tuple[Tensor, ...]]
     images: Tensor
     labels: Tensor
+
+    def labelled_groups(self) -> list[tuple[Tensor, ...]]:
+        """Return each group's views, followed by its labels."""
+        labels = self.labels.chunk(len(self.groups))
+        return [(*views, group_labels) for views, group_labels in zip(self.groups, labels, strict=True)]
 
 
 class ViewFeed(BatchFeed[TrainingBatch]):

@@ -26,6 +26,7 @@ UNREADABLE_CHECKPOINT_ERRORS = (
     pickle.UnpicklingError,
     zipfile.BadZipFile,
 )
+FORMAT = 2  # increase it when a training can no longer load the checkpoints of earlier versions
 _FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 
@@ -61,7 +62,7 @@ class Checkpoints:
         for left in self.folder.glob(".checkpoint-*"):
             left.unlink()
         path = self.folder / f"checkpoint-{step:09d}.pt"
-        write_durably(path, lambda file: _write({"step": step, "state": state}, file))
+        write_durably(path, lambda file: _write({"format": FORMAT, "step": step, "state": state}, file))
         paths = self._paths()
         for other in set(paths) - set(paths[: paths.index(path) + 1][-KEPT_CHECKPOINTS:]):
             other.unlink()
@@ -70,7 +71,7 @@ class Checkpoints:
     def latest(self) -> tuple[int, dict[str, Any]] | None:
         """Load the newest readable checkpoint to the memory of the CPU.
 
-        If a checkpoint is unreadable, warn and skip it.
+        If a checkpoint is unreadable, warn and skip it. If it has another format, warn and return None.
 
         Networks and optimizers copy the loaded values to their own device. Values such as Adam's step count stay on the
         CPU, because reading them from the GPU would delay every update.
@@ -79,6 +80,9 @@ class Checkpoints:
             try:
                 _verify(path)
                 saved = torch.load(path, map_location="cpu", weights_only=True)
+                if saved.get("format") != FORMAT:
+                    self._warn(f"{path} was written by another version of the harness; the run starts again")
+                    return None
                 return int(saved["step"]), saved["state"]
             except UNREADABLE_CHECKPOINT_ERRORS as error:
                 self._warn(f"{path} cannot be read ({type(error).__name__}); using the previous checkpoint")

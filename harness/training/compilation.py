@@ -23,7 +23,7 @@ from harness.models.resnet import BasicBlock, Bottleneck, ResNet, Stem
 from harness.specs.base import Precision
 from harness.training.distributed import gather_objects
 from harness.training.precision import autocast_networks
-from harness.training.state import State, SupervisedState
+from harness.training.state import TrainingState
 
 Backend = str | Callable[..., Any]  # the type of the argument `backend` of torch.compile
 COMPILED_BLOCKS = (Stem, BasicBlock, Bottleneck, MLP)
@@ -62,13 +62,12 @@ def damp_residuals(networks: Iterable[nn.Module]) -> None:
             )
 
 
-def compile_networks(state: State | SupervisedState, backend: Backend = "inductor") -> None:
+def compile_networks(state: TrainingState, backend: Backend = "inductor") -> None:
     """Compile the blocks of all networks in `state`; each block is compiled when it is first used.
 
-    In self-supervised pretraining, the compiled networks process both views of an image in one batch.
+    The compiled networks process all views of an image in one batch.
     """
-    if isinstance(state, State):
-        state.join_views()
+    state.join_views()
     for network in state.networks:
         _compile_blocks(network, backend)
 
@@ -112,9 +111,9 @@ def compile_for_training(network: nn.Module, view: Tensor, precision: Precision,
 def _gradient(network: nn.Module, view: Tensor, precision: Precision) -> Tensor:
     """Return the gradient of the mean squared output of a network, for the images in `view`."""
     with autocast_networks(precision, view.device):
-        said = network(view)
-    said.float().square().mean().backward()
-    return torch.cat([one.grad.flatten().float() for one in network.parameters() if one.grad is not None])
+        output = network(view)
+    output.float().square().mean().backward()
+    return torch.cat([p.grad.flatten().float() for p in network.parameters() if p.grad is not None])
 
 
 def _find_compile_fault(plain: Tensor, compiled: Callable[[], Tensor], precision: Precision) -> str | None:
@@ -149,16 +148,16 @@ class _EqualBatches:
     """
 
     def __init__(self) -> None:
-        self._largest = self._given = 0
+        self._largest = self._images = 0
 
-    def fill_up(self, network: nn.Module, given: tuple[Tensor, ...]) -> tuple[Tensor, ...] | None:
+    def fill_up(self, network: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...] | None:
         """Add images of zeros to a batch; torch calls this method before the network."""
         if network.training:
             return None
-        self._given, self._largest = len(given[0]), max(self._largest, len(given[0]))
-        missing = self._largest - self._given
-        return (F.pad(given[0], (0, 0, 0, 0, 0, 0, 0, missing)),) if missing else None  # `pad` always copies the batch
+        self._images, self._largest = len(inputs[0]), max(self._largest, len(inputs[0]))
+        missing = self._largest - self._images
+        return (F.pad(inputs[0], (0, 0, 0, 0, 0, 0, 0, missing)),) if missing else None  # `pad` always copies the batch
 
-    def cut(self, network: nn.Module, _given: tuple[Tensor, ...], made: Tensor) -> Tensor:
+    def cut(self, network: nn.Module, _inputs: tuple[Tensor, ...], output: Tensor) -> Tensor:
         """Remove the outputs for the added images; torch calls this method after the network."""
-        return made if network.training else made[: self._given]
+        return output if network.training else output[: self._images]

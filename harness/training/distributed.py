@@ -13,6 +13,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
+from harness.methods.base import gather_in_one_process
 from harness.training.batch_plan import BatchPlan, BatchPlanError
 from harness.training.gradient_exchange import average_gradients
 
@@ -99,15 +100,15 @@ class Ranks:
     def gather(self) -> Callable[[Tensor], Tensor]:
         """A function that concatenates a tensor over all processes that share statistics, and passes gradients back."""
         if self.group is None:
-            return lambda local: local
+            return gather_in_one_process
         return partial(gather_with_gradient, group=self.group)
 
     def gather_all(self, value: Tensor) -> Tensor:
         """Concatenate the tensors `value` of all processes, for reports and checks."""
-        return value if self.everyone is None else gather_with_gradient(value, self.everyone)
+        return value if self.world_group is None else gather_with_gradient(value, self.world_group)
 
     @property
-    def everyone(self) -> dist.ProcessGroup | None:
+    def world_group(self) -> dist.ProcessGroup | None:
         """The group of all processes; None if there is only one process."""
         return dist.group.WORLD if self.plan.world > 1 else None
 
@@ -120,7 +121,7 @@ class Ranks:
         # exchanges data within these groups. With NCCL, torch's documentation of new_group forbids operations of two
         # groups at the same time, because the ranks could block each other. NCCL_LAUNCH_ORDER_IMPLICIT would order the
         # operations, but torch does not promise that the order suffices.
-        one_group = self.group is None or self.group is self.everyone
+        one_group = self.group is None or self.group is self.world_group
         return average_gradients(parameters, self.plan.world, during_backward=one_group)
 
     def average(self, value: Tensor) -> Tensor:
@@ -130,6 +131,10 @@ class Ranks:
             dist.all_reduce(value)
             value /= self.plan.world
         return value
+
+    def percentage(self, flags: Tensor) -> float:
+        """Return the percentage of true values in the tensors `flags` of all processes, which have equal sizes."""
+        return 100 * float(self.average(flags.double().mean()))
 
     def total(self, counts: Tensor) -> Tensor:
         """Return the sum of `counts` over all processes; `counts` may be overwritten."""
@@ -150,7 +155,7 @@ class Ranks:
 
     def rank0_first(self, act: Callable[[], T]) -> T:
         """Call `act` in the first process, then in all others, which can read the files that the first has written."""
-        if self.everyone is None:
+        if self.world_group is None:
             return act()
         if self.plan.rank == 0:
             result = act()

@@ -1,37 +1,35 @@
-"""Code for evaluations that train a network on labels; the network consists of an encoder and new layers."""
+"""What the evaluations have in common that train the encoder on labels, together with new layers."""
 
 from __future__ import annotations
 
 import warnings
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
-from torch import nn
+from torch import Tensor, nn
 
-from harness.specs.base import EndToEndSpec, Precision
+from harness.methods.base import Method, Outputs
+from harness.specs.base import EndToEndSpec
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.batches import BatchFeed, noise_images
 from harness.training.compilation import all_ranks_can_compile, compile_for_training
-from harness.training.optimizers import build_optimizer
+from harness.training.distributed import Ranks
+from harness.training.invariants import FirstUpdatesCheck
+from harness.training.precision import run_precision
+from harness.training.state import TrainingState
+from harness.training.step import train_step
 
 N = TypeVar("N", bound=nn.Module)
 
 
-class FinetuneTask(Generic[N]):
-    """Holds a network and its optimizer.
-
-    The network consists of the parts `encoder`, `head` and, in some networks, `last`.
-    """
+class FinetuneTask(ABC, Generic[N]):
+    """Trains `network` with SGD; `method` holds this network and defines its loss."""
 
     def __init__(
-        self,
-        spec: EndToEndSpec,
-        feed: BatchFeed[Any],
-        network: N,
-        encoder: nn.Module,
-        head: nn.Module,
-        last: nn.Module | None = None,
+        self, spec: EndToEndSpec, feed: BatchFeed[Any], network: N, method: Method, total: int, ranks: Ranks
     ) -> None:
-        self.network, self._reading = network, feed
+        self.network, self.total, self.ranks, self._feed = network, total, ranks, feed
         sgd = OptimizerSpec(
             name="sgd",
             base_lr=spec.learning_rate,
@@ -39,34 +37,45 @@ class FinetuneTask(Generic[N]):
             momentum=spec.momentum,
             trust=None,
         )
-        self.optimizer = build_optimizer(sgd, encoder, head, last)
-        self.updates = 0
+        self._precision = run_precision(spec)
+        self.state = TrainingState(method, sgd, self.learning_rate, total, self._precision, ranks)
+        self._first_updates = FirstUpdatesCheck(feed.expected_images, ranks, method)
+        self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last update
 
-    def compile_for(self, images: int, height: int, width: int, precision: Precision) -> None:
+    @abstractmethod
+    def learning_rate(self, step: int) -> float:
+        """Return the learning rate of an update, counted from 0."""
+
+    def output_metrics(self, outputs: Outputs) -> dict[str, float]:
+        """Return the metrics that follow from the method's outputs in an update."""
+        return {}
+
+    def compile_for(self, images: int, height: int, width: int) -> None:
         """Compile the network for batches of the given shape, if kernels can be compiled for the device."""
         weight = next(self.network.parameters())
         if all_ranks_can_compile(weight.device, warnings.warn):
             view = noise_images((images, 3, height, width), 0, weight.device, weight.dtype)
-            compile_for_training(self.network, view, precision)
+            compile_for_training(self.network, view, self._precision)
 
-    @property
-    def networks(self) -> list[nn.Module]:
-        return [self.network]
+    def feed(self, first: int) -> Iterator[Any]:
+        return self._feed.batches(first, self.total)
 
-    def parameters(self) -> list[nn.Parameter]:
-        return list(self.network.parameters())
+    def train_on(self, step: int, groups: Sequence[tuple[Any, ...]], images: Tensor) -> None:
+        """Execute an update on `groups` as `train_step` takes them; `images` holds each image's index in the dataset."""
+        self._last = train_step(self.state, groups)
+        self._first_updates.record(step, images, self._last[0])
+
+    def last_metrics(self) -> dict[str, float]:
+        assert self._last is not None, "metrics follow an update"
+        self._first_updates.check()
+        loss, outputs = self._last
+        return self.state.update_metrics(loss) | self.output_metrics(outputs)
 
     def state_dict(self) -> dict[str, Any]:
-        return {
-            "network": self.network.state_dict(),
-            "optimizer": self.optimizer.state_dict(),
-            "updates": self.updates,
-        }
+        return self.state.state_dict()
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
-        self.network.load_state_dict(state["network"])
-        self.optimizer.load_state_dict(state["optimizer"])
-        self.updates = state["updates"]
+        self.state.load_state_dict(state)
 
     def close(self) -> None:
-        self._reading.close()
+        self._feed.close()

@@ -37,8 +37,8 @@ def autocast_networks(precision: Precision, device: torch.device) -> AbstractCon
 def forward_in_precision(network: nn.Module, view: Tensor, precision: Precision) -> Tensor:
     """Return a network's output for a batch of images, computed in `precision` and converted to the images' dtype."""
     with autocast_networks(precision, view.device):
-        said: Tensor = network(view)
-    return said.to(view.dtype)
+        output: Tensor = network(view)
+    return output.to(view.dtype)
 
 
 def run_precision(spec: Spec) -> Precision:

@@ -1,4 +1,4 @@
-"""Schedules of the learning rate, and of the target network's decay rate tau.
+"""Schedules of the learning rate.
 
 Updates are counted from 0, and `total` is the number of updates (the paper's K).
 """
@@ -37,11 +37,3 @@ def warmup_and_decay(
     if update < warmup:
         return peak * update / warmup
     return peak if decay == "none" else cosine_decay(update - warmup, total - warmup, peak)
-
-
-def tau(update: int, total: int, tau_base: float, schedule: Literal["cosine", "constant"] = "cosine") -> float:
-    """Return the decay rate tau, which rises from `tau_base` to 1 along half a cosine, or always is `tau_base`.
-
-    For update k of K, the rising tau is 1 - (1 - tau_base) (cos(pi k / K) + 1) / 2.
-    """
-    return tau_base if schedule == "constant" else 1 - cosine_decay(update, total, 1 - tau_base)

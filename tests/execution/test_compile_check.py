@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
@@ -16,30 +17,29 @@ from harness.models.heads import MLP
 from harness.models.norm import find_batch_norms
 from harness.training import compilation
 from harness.training.compilation import ROUNDING_TOLERANCES
-from harness.training.distributed import Ranks
-from harness.training.state import State, SupervisedState, build_state
-from harness.training.step import Plan, update
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from harness.training.precision import autocast_networks, parameter_dtype
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise, pretrain
 
 CPU = torch.device("cpu")
 
 
 def checked(
-    backend: Any, precision: Any = "float64", fault: Callable[[State], object] = lambda _: None
-) -> tuple[CompileCheck, State]:
+    backend: Any, precision: Any = "float64", fault: Callable[[TrainingState], object] = lambda _: None
+) -> tuple[CompileCheck, TrainingState]:
     """Compare compiled and plain updates of a new BYOL network; return the result and the training state.
 
     `fault` is applied to the state after each compiled update.
     """
     spec = pretrain(BYOL, precision=precision)
-    ranks, plan = Ranks.join(8, 8), Plan(spec, IMAGES)
-    state = build_state(spec, CPU, ranks)
-    first, second = (view.to(state.dtype) for view in noise(8))
+    state = initial_state(spec)
+    first, second = (view.to(parameter_dtype(precision)) for view in noise(8))
 
-    def make(made: State | SupervisedState, number: int) -> Tensor:
-        assert isinstance(made, State)
-        loss = update(made, plan, number, [(first, second)], ranks)[0]
-        if made.views_together:
+    def make(made: TrainingState, number: int) -> Tensor:
+        made.step = number
+        loss = train_step(made, [(first, second)])[0]
+        if made.method.joins_views:
             fault(made)
         return loss
 
@@ -53,9 +53,9 @@ def test_both_variants_agree() -> None:
     assert found.agrees("float64")
     assert found.gradient_difference > 0, "the variants must have computed differently"
     assert min(found.plain_update_s, found.compiled_update_s) > 0
-    fresh = build_state(pretrain(BYOL, precision="float64"), CPU, Ranks.join(8, 8))
-    assert (state.updates, state.views_together) == (0, False)
-    assert all(torch.equal(p, q) for p, q in zip(state.parameters(), fresh.parameters(), strict=True))
+    fresh = initial_state(pretrain(BYOL, precision="float64"))
+    assert (state.step, state.method.joins_views) == (0, False)
+    assert all(torch.equal(p, q) for p, q in zip(state.trained_parameters(), fresh.trained_parameters(), strict=True))
 
 
 @pytest.mark.slow
@@ -73,21 +73,21 @@ def test_a_compiler_with_wrong_results_is_detected(monkeypatch: pytest.MonkeyPat
     assert not checked(backend)[0].agrees("float64")
 
 
-def views_together(state: State, _backend: object) -> None:
+def views_together(state: TrainingState, _backend: object) -> None:
     """Let the networks process both views in one batch, as compiled networks do, but compile nothing."""
     state.join_views()
 
 
-def lose_statistics(state: State) -> None:
+def lose_statistics(state: TrainingState) -> None:
     """Reset the running statistics, as if the update had not changed them."""
     for layer in (layer for network in state.networks for layer in find_batch_norms(network)):
         layer.running_mean.zero_()
         layer.running_var.fill_(1)
 
 
-def move_target_twice(state: State) -> None:
+def move_target_twice(state: TrainingState) -> None:
     """Move the target network a second time, as a faulty update would."""
-    state.target.update(state.online, BYOL["tau_base"])
+    state.method.target.follow(state.method.online, BYOL["tau_base"])
 
 
 @pytest.mark.slow
@@ -111,7 +111,7 @@ def test_a_gradient_of_the_wrong_length_is_detected(monkeypatch: pytest.MonkeyPa
     """Check that a gradient that is a fifth too short is found, although rounding may turn it by more than that."""
     monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
     monkeypatch.setattr(compile_check, "compile_networks", views_together)
-    found, _ = checked("eager", "float32", lambda state: [one.grad.mul_(0.8) for one in state.parameters()])
+    found, _ = checked("eager", "float32", lambda state: [one.grad.mul_(0.8) for one in state.trained_parameters()])
     assert found.gradient_difference < ROUNDING_TOLERANCES["bfloat16"]
     assert not found.agrees("bfloat16")
 
@@ -128,14 +128,15 @@ def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.Mo
     if not damped:
         monkeypatch.setattr(compile_check, "damp_residuals", lambda _: None)
         monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
-    spec, ranks = pretrain(BYOL, update=16, statistics=16), Ranks.join(16, 16)
+    spec = pretrain(BYOL, update=16, statistics=16)
     spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
 
     def make(state: Any, number: int) -> Tensor:
-        plan = Plan(replace(spec, precision="float32" if state.views_together else "bfloat16"), IMAGES)
+        state.method.autocast = partial(autocast_networks, "float32" if state.method.joins_views else "bfloat16", CPU)
+        state.step = state.total // 2
         views = torch.randn(2, 16, 3, 64, 64, generator=torch.Generator().manual_seed(number))
-        return update(state, plan, plan.total // 2, [views.unbind()], ranks)[0]
+        return train_step(state, [views.unbind()])[0]
 
-    found = compare_compiled_updates(build_state(spec, CPU, ranks), make)
+    found = compare_compiled_updates(initial_state(spec), make)
     print(found.differences)
     assert found.agrees("bfloat16") == damped

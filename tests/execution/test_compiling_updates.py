@@ -23,8 +23,7 @@ from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training import compilation
 from harness.training.distributed import Ranks
-from harness.training.pretraining import Pretraining, pretraining_task
-from harness.training.supervised import Supervised
+from harness.training.pretraining import Pretraining
 from tests.support.ranks import on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
 
@@ -38,14 +37,14 @@ def _a_device_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(params=[BYOL, SUPERVISED], ids=["byol", "supervised"])
-def task(request: pytest.FixtureRequest, digits: Dataset) -> Iterator[Pretraining | Supervised]:
+def task(request: pytest.FixtureRequest, digits: Dataset) -> Iterator[Pretraining]:
     """Return the task of a BYOL pretraining or of a supervised one; each test runs with both."""
-    made = pretraining_task(pretrain(request.param), digits, Ranks.join(8, 8))
+    made = Pretraining(pretrain(request.param), digits, Ranks.join(8, 8))
     yield made
     made.close()
 
 
-def compiled(task: Pretraining | Supervised) -> bool:
+def compiled(task: Pretraining) -> bool:
     """Return whether any part of a network is compiled."""
     parts = [part for network in task.state.networks for part in network.modules()]
     return any(part._compiled_call_impl is not None for part in parts)
@@ -66,14 +65,14 @@ def checked(gradient: float, plain_s: float, compiled_s: float) -> CompileCheck:
 
 @pytest.mark.slow
 def test_the_first_run_compares_both_variants(
-    task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    task: Pretraining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the first run compares compiled and plain updates on noise, and stores the result for later runs."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))  # test_update_check.py compiles whole networks
     compile_if_verified(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
     (path,) = (tmp_path / UPDATE_CHECKS_FOLDER).iterdir()
     assert json.loads(path.read_text())["found"]["gradient_difference"] < 1e-2
-    assert task.state.updates == 0
+    assert task.state.step == 0
 
 
 def _without_compiler_on_rank_1(rank: int, runs: RunsFolder) -> tuple[list[str], bool]:
@@ -104,7 +103,7 @@ def test_the_worst_rank_decides() -> None:
     assert on_two_ranks(_wrong_on_rank_1) == [checked(1.0, 2.0, 1.0)] * 2
 
 
-def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining | Supervised, tmp_path: Path) -> None:
+def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining, tmp_path: Path) -> None:
     """Check that a run continues without compilation, and notes why, if compilation fails; later runs try again."""
 
     def backend(*_: Any) -> Any:
@@ -128,7 +127,7 @@ def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining | Supervi
     ids=["well", "slower", "wrong", "no number"],
 )
 def test_the_result_of_the_trial_applies_to_later_runs(
-    task: Pretraining | Supervised,
+    task: Pretraining,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     gradient: float,
@@ -148,7 +147,7 @@ def test_the_result_of_the_trial_applies_to_later_runs(
 
 @pytest.mark.parametrize(("gradient", "update_s"), [(1e-5, 1.0), (1.0, 2.0)], ids=["well", "wrong"])
 def test_the_planner_uses_the_measured_speed(
-    task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gradient: float, update_s: float
+    task: Pretraining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gradient: float, update_s: float
 ) -> None:
     """Check that until a run has finished, plans use the speed that was measured when compilation was tested."""
     runs, machine = RunsFolder(tmp_path / "runs"), find_machine("cpu", "here")
@@ -163,7 +162,7 @@ def test_the_planner_uses_the_measured_speed(
 
 
 def test_runs_that_recompute_activations_have_their_own_trial(
-    task: Pretraining | Supervised, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    task: Pretraining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that compilation is tested again for a run that recomputes activations."""
     tried = []

@@ -36,10 +36,9 @@ from harness.tracking.code_digest import code_digest
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
-from harness.training.distributed import Ranks
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining
-from harness.training.state import build_state
+from tests.support.runs.small_pretrainings import initial_state
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 EMPTY = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform"}
@@ -100,7 +99,7 @@ def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: Ru
     assert (record.state, record.kind, record.flags) == ("done", "pretrain", {})
     assert set(record.results) == {f"pretrain.{name}" for name in ("loss", "train_top1", "top1", "top5")}
     assert record.results["pretrain.top1"] > 70
-    checkpoint = torch.load(max((runs.attempt_folder(record.key) / "checkpoints").iterdir()))["state"]["network"]
+    checkpoint = torch.load(max((runs.attempt_folder(record.key) / "checkpoints").iterdir()))["state"]["method"]
     assert record.results["pretrain.top1"] == pytest.approx(_top1(subject, checkpoint, Path(place.data)))
     measured = execute_run(write_spec(runs, replace(tiny[1], subject=record.key)), place)
     assert measured.results["linear_imagenet.top1"] > 70
@@ -110,7 +109,7 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
     """Return a checkpoint's test accuracy on the digits dataset, computed without the harness's scorer."""
     dataset = open_dataset("digits", data)
     network = build_classifier(spec.model, dataset.classes).eval()
-    network.load_state_dict(state)
+    network.load_state_dict({name.removeprefix("network."): tensor for name, tensor in state.items()})
 
     def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[ViewParams]:
         return (centre_crop_params(height, width),)
@@ -187,8 +186,9 @@ def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunCon
     key = write_spec(runs, tiny[0])
     execute_run(key, place)
     encoder = load_file(runs.attempt_folder(key) / "encoder.safetensors")
-    checkpoint = torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()))["state"]["networks"][0]
-    kept = {name.removeprefix("encoder."): value for name, value in checkpoint.items() if name.startswith("encoder.")}
+    checkpoint = torch.load(max((runs.attempt_folder(key) / "checkpoints").iterdir()))["state"]["method"]
+    prefix = "online.encoder."
+    kept = {name.removeprefix(prefix): value for name, value in checkpoint.items() if name.startswith(prefix)}
     assert encoder.keys() == kept.keys()
     assert all(torch.equal(encoder[name], kept[name]) for name in kept)
     loaded = load_encoder(runs, key).state_dict()
@@ -199,7 +199,7 @@ def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: T
     """Check that the `untrained` baseline has the initial weights of a pretraining with the same seed."""
     spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
     untrained = load_encoder(runs, write_spec(runs, spec)).state_dict()
-    started = build_state(tiny[0], torch.device("cpu"), Ranks.join(64, 64)).online.encoder.state_dict()
+    started = initial_state(tiny[0]).online.encoder.state_dict()
     assert all(torch.equal(untrained[name], started[name]) for name in started)
 
 
@@ -268,7 +268,7 @@ def test_a_diverged_run_is_recorded(
 
     def update(self: Pretraining, step: int, batch: Any) -> None:
         if step == 4:
-            self.state.online.encoder.conv1.weight.data.fill_(torch.nan)
+            self.state.method.online.encoder.conv1.weight.data.fill_(torch.nan)
         made(self, step, batch)
 
     monkeypatch.setattr(Pretraining, "update", update)

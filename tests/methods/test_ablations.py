@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import pytest
 import torch
 from torch import Tensor
 
-from harness.methods.ablations import distance_loss, pair_loss
+from harness.methods.ablations import Ablation, distance_loss
+from harness.methods.base import gather_in_one_process
+from harness.methods.byol import BYOL
+from harness.methods.catalogue import build_method
 from harness.methods.raft import align_loss
 from harness.methods.simclr import infonce_loss
-from harness.specs.pretraining import ObjectiveSpec
+from harness.training.state import TrainingState
+from harness.training.step import train_step
 from tests.support.batch_slices import slice_for_ranks
+from tests.support.runs import small_pretrainings
+from tests.support.runs.small_pretrainings import initial_state, noise, pretrain
 
 DECLARED: dict[str, dict[str, Any]] = {
     "byol": {},
@@ -28,10 +36,12 @@ DECLARED: dict[str, dict[str, Any]] = {
 }
 
 
-def objective(**changes: Any) -> ObjectiveSpec:
-    """Return BYOL's objective with some settings changed."""
-    byol: dict[str, Any] = {"name": "bootstrap", "beta": 0.0, "temperature": None}
-    return ObjectiveSpec(**{**byol, "predictor": True, "target": "ema", "tau_base": 0.99, **changes})
+@cache
+def method_with(**changes: Any) -> Ablation:
+    """Return the method for some changes to BYOL's objective; its target is not BYOL's, so it is an Ablation."""
+    method = build_method(pretrain({**small_pretrainings.STOPPED, **changes}), classes=10)
+    assert isinstance(method, Ablation)
+    return method
 
 
 def draw(batch: int = 6, features: int = 4) -> list[Tensor]:
@@ -40,10 +50,28 @@ def draw(batch: int = 6, features: int = 4) -> list[Tensor]:
     return list(torch.randn(4, batch, features, dtype=torch.float64, generator=generator))
 
 
-def whole_loss(views: list[Tensor], **changes: Any) -> Tensor:
-    """Return the loss of one rank that holds the whole batch."""
-    p1, p2, z1, z2 = views
-    return pair_loss(objective(**changes), (p1, p2), (z1, z2), gather=lambda x: x, offset=0)
+def whole_loss(
+    views: list[Tensor], gather: Callable[[Tensor], Tensor] = gather_in_one_process, offset: int = 0, **changes: Any
+) -> Tensor:
+    """Return the loss of one rank, which by default holds the whole batch."""
+    method = method_with(**changes)
+    method.gather, method.offset = gather, offset
+    return method.compare(*views)
+
+
+@pytest.mark.usefixtures("float64")
+def test_an_ablation_without_changes_is_byol() -> None:
+    """Check that the class of all ablations gives BYOL's weights bit for bit, so that Table 5b compares like with like."""
+    spec = pretrain(small_pretrainings.BYOL)
+    byol = initial_state(spec)
+    assert type(byol.method) is BYOL
+    torch.manual_seed(spec.seed)
+    ablation = TrainingState(Ablation(spec), spec.optimizer, byol.learning_rate, byol.total, spec.precision, byol.ranks)
+    for state in (byol, ablation):
+        for step in range(3):
+            train_step(state, [noise(8, step)])
+    torch.testing.assert_close(ablation.method.state_dict(), byol.method.state_dict(), rtol=0, atol=0)
+    assert ablation.method.metrics() == byol.method.metrics()
 
 
 def test_every_setting_selects_its_own_loss() -> None:
@@ -86,7 +114,7 @@ def test_two_ranks_equal_one_with_the_whole_batch(declared: str) -> None:
     expected = whole_loss(whole, **DECLARED[declared])
     losses = []
     for (p1, p2, z1, z2), gather, offset in slice_for_ranks(whole, 2):
-        losses.append(pair_loss(objective(**DECLARED[declared]), (p1, p2), (z1, z2), gather=gather, offset=offset))
+        losses.append(whole_loss([p1, p2, z1, z2], gather, offset, **DECLARED[declared]))
     loss = torch.stack(losses).mean()
     torch.testing.assert_close(loss, expected)
     wanted = torch.autograd.grad(expected, whole)

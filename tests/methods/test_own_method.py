@@ -12,12 +12,10 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError
 from harness.methods.own_method import OwnMethod
-from harness.training.distributed import Ranks
-from harness.training.state import build_state
-from harness.training.step import Plan, update
+from harness.training.step import train_step
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise, pretrain
 
 pytestmark = pytest.mark.usefixtures("float64")
 HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=False, target='online')\n"
@@ -26,7 +24,7 @@ HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=Fals
 def loss_of(path: Path, first: Tensor, second: Tensor) -> Tensor:
     """Return the loss of a method for the projections of two views."""
     views = first.requires_grad_(), second
-    return OwnMethod(own_method_spec(path).objective, path)(views, views, gather=lambda view: view)
+    return OwnMethod(own_method_spec(path), path).compare(*views, *views)
 
 
 def columns(view: Tensor) -> list[list[float]]:
@@ -86,11 +84,9 @@ def test_byol_as_an_own_method_makes_the_same_updates(tmp_path: Path) -> None:
     )
     results = []
     for spec in (pretrain(BYOL), own_method_spec(path)):
-        ranks = Ranks.join(8, 8)
-        state = build_state(spec, torch.device("cpu"), ranks)
-        state.method = OwnMethod(spec.objective, path) if spec.objective.method else None
-        losses = [update(state, Plan(spec, IMAGES), step, [noise(8, step)], ranks)[0] for step in range(3)]
-        results.append(torch.cat([torch.stack(losses), *(weights.flatten() for weights in state.parameters())]))
+        state = initial_state(spec, method_file=path)
+        losses = [train_step(state, [noise(8, step)])[0] for step in range(3)]
+        results.append(torch.cat([torch.stack(losses), *(weights.flatten() for weights in state.trained_parameters())]))
     torch.testing.assert_close(*results, rtol=1e-9, atol=1e-12)
 
 
@@ -123,7 +119,7 @@ def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
     with pytest.raises(ConfigError, match=r"^\S+mine.py: line 5 \(torch.nn.Dropout\(2\)\): ValueError: dropout .*$"):
-        OwnMethod(own_method_spec(path).objective, path)
+        OwnMethod(own_method_spec(path), path)
 
 
 def importing_yaml(folder: Path, pin: str) -> Path:
@@ -150,6 +146,6 @@ def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
 def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> None:
     """Check that a method is planned without its packages, but not executed with other code than its key names."""
     path = importing_yaml(tmp_path, pin)
-    planned = own_method_spec(path).objective
+    planned = own_method_spec(path)
     with pytest.raises(ConfigError, match=problem):
         OwnMethod(planned, path)

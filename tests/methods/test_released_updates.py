@@ -20,15 +20,17 @@ from torch import Tensor, nn
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
 from harness.interop.conventions import use_same_padding
+from harness.methods import byol
 from harness.models.resnet import ENCODERS, Architecture, Bottleneck, ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
-from harness.training.state import State, build_state
-from harness.training.step import Plan, update
+from harness.training.online_classifier import OnlineClassifier
+from harness.training.state import TrainingState
+from harness.training.step import train_step
 from tests.support import GOLDEN_FOLDER
-from tests.support.runs.small_pretrainings import BYOL, pretrain
+from tests.support.runs.small_pretrainings import BYOL, initial_state, pretrain
 
 TOLERANCE = 1e-10
 RELEASED = dict(np.load(GOLDEN_FOLDER / "byol_whole_updates.npz"))
@@ -98,15 +100,15 @@ def released_spec() -> PretrainSpec:
     )
 
 
-def split_networks(state: State) -> tuple[nn.Module, nn.Module]:
+def split_networks(state: TrainingState) -> tuple[nn.Module, nn.Module]:
     """Return the online network with its predictor, and the target network."""
-    online = nn.ModuleDict({**dict(state.online.named_children()), "predictor": state.predictor})
-    return online, state.target.network
+    online = nn.ModuleDict({**dict(state.method.online.named_children()), "predictor": state.method.predictor})
+    return online, state.method.target.network
 
 
-def start_training() -> State:
+def start_training() -> TrainingState:
     """Return BYOL's state with the initial weights and the padding of the released code."""
-    state = build_state(released_spec(), torch.device("cpu"), Ranks.join(BATCH, BATCH))
+    state = initial_state(released_spec(), images=SETTINGS["images"])
     for network in split_networks(state):
         use_same_padding(network)
         for name, weight in network.named_parameters():
@@ -119,17 +121,21 @@ def differences(tensors: Iterator[tuple[str, Tensor]], moment: str) -> list[floa
     return [float((tensor.detach() - released_tensors(moment)[name]).abs().max()) for name, tensor in tensors]
 
 
-def largest_differences(state: State) -> dict[str, float]:
+def largest_differences(state: TrainingState) -> dict[str, float]:
     """Execute the 30 updates; return how far losses, weights and running statistics get from the released code's."""
     online, target = split_networks(state)
-    plan, ranks = Plan(released_spec(), SETTINGS["images"]), Ranks.join(BATCH, BATCH)
-    errors: dict[str, list[float]] = {"loss": [], "online": [], "target": [], "statistics": []}
+    classifier = OnlineClassifier(state, released_spec().optimizer, classes=10)
+    head = nn.ModuleDict({"classifier": classifier.layer})
+    head.load_state_dict({name: released_tensors("init")[name] for name in head.state_dict()})
+    errors: dict[str, list[float]] = {"loss": [], "online": [], "target": [], "classifier": [], "statistics": []}
     for step, expected in enumerate(RELEASED["repr_loss"]):
-        view1, view2, _ = load_batch(step)
-        loss, _ = update(state, plan, step, [(view1, view2)], ranks)
+        view1, view2, labels = load_batch(step)
+        loss, outputs = train_step(state, [(view1, view2)])
+        classifier.update(step, outputs["representations"], labels)
         errors["loss"].append(abs(float(loss) - expected))
         if step + 1 in (1, 10, 30):
             errors["online"] += differences(online.named_parameters(), f"online{step + 1}")
+            errors["classifier"] += differences(head.named_parameters(), f"online{step + 1}")
             errors["target"] += differences(target.named_parameters(), f"target{step + 1}")
     # the released code's batch statistics, averaged by our rule (docs/decisions/0003-running-statistics.md)
     for network, moment in ((online, "ruled_online30"), (target, "ruled_target30")):
@@ -140,7 +146,9 @@ def largest_differences(state: State) -> dict[str, float]:
 
 def test_byol_follows_the_released_code() -> None:
     """Check every loss of 30 updates, and all weights after 1, 10 and 30 of them."""
-    errors = largest_differences(start_training())
+    state = start_training()
+    assert type(state.method) is byol.BYOL
+    errors = largest_differences(state)
     print(errors)
     assert np.max(list(errors.values())) < TOLERANCE
 
@@ -148,9 +156,9 @@ def test_byol_follows_the_released_code() -> None:
 def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the comparison can fail: the target follows the online network as it was before the step."""
     state = start_training()
-    follow, stale = state.target.update, start_training().online
-    state.optimizer.register_step_pre_hook(lambda *_: stale.load_state_dict(state.online.state_dict()) and None)
-    monkeypatch.setattr(state.target, "update", lambda _online, tau: follow(stale, tau))
+    follow, stale = state.method.target.follow, start_training().method.online
+    state.optimizer.register_step_pre_hook(lambda *_: stale.load_state_dict(state.method.online.state_dict()) and None)
+    monkeypatch.setattr(state.method.target, "follow", lambda _online, tau: follow(stale, tau))
     errors = largest_differences(state)
     print(errors)
     assert min(errors.values()) > 1e5 * TOLERANCE

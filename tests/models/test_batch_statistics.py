@@ -10,8 +10,9 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
+from harness.methods.base import Method
 from harness.models import norm
-from harness.models.heads import MLP, pass_views
+from harness.models.heads import MLP
 from harness.models.norm import find_batch_norms, set_process_group, set_views_per_batch, update_running_stats
 from harness.models.resnet import BasicBlock
 from tests.support.ranks import on_two_ranks
@@ -63,7 +64,9 @@ def passed(net: Net, views: list[Tensor], group: dist.ProcessGroup | None = None
         for part in (made.block, made.head):
             part.compile(fullgraph=True, dynamic=False, backend="eager")
     leaves = [view.clone().requires_grad_() for view in views]
-    outputs = pass_views(made, leaves, together=together)
+    method = Method()
+    method.joins_views = together
+    outputs = method.run_network(made, *leaves)
     sum(output.sin().sum() for output in outputs).backward()  # type: ignore[union-attr]  # sum() gives a tensor
     update_running_stats([made])
     buffers = [buffer for name, buffer in made.named_buffers() if "running" in name]

@@ -1,74 +1,116 @@
-"""Check BYOL's projector and predictor against the released code."""
+"""Check the networks around the encoder: their shapes, their norms and their initial weights."""
 
 from __future__ import annotations
 
-import numpy as np
+from dataclasses import replace
+
+import pytest
 import torch
 from torch import nn
 
-from harness.models.heads import MLP
-from harness.models.norm import BatchNorm, update_running_stats
-from tests.support import GOLDEN_FOLDER
+from harness.methods.byol import TargetNetwork
+from harness.models.heads import EncoderWithProjector, build_classifier, build_predictor
+from harness.models.norm import BatchNorm
+from harness.specs.pretraining import ModelSpec
 
-GOLDEN = np.load(GOLDEN_FOLDER / "reference_mlp.npz")
-
-
-def parameter(name: str) -> torch.Tensor:
-    """Return a parameter of the released network as a vector or matrix."""
-    return torch.from_numpy(GOLDEN[f"mlp_param:projector.{name}"]).clone()
+MODEL = ModelSpec(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
 
 
-def test_outputs_and_statistics_equal_the_release() -> None:
-    """Check a projector's outputs in training and evaluation, and its running statistics, against the released code."""
-    mlp = MLP(20, (32, 12))
-    first, norm, _, last = mlp.layers
-    first.load_state_dict({"weight": parameter("linear:w").T, "bias": parameter("linear:b")})
-    last.load_state_dict({"weight": parameter("linear_1:w").T})
-    with torch.no_grad():
-        norm.weight.copy_(parameter("batch_norm:scale")[0])
-        norm.bias.copy_(parameter("batch_norm:offset")[0])
-        norm.momentum = 1.0  # after one update, Haiku's corrected averages equal the statistics of the batch
-        x = torch.from_numpy(GOLDEN["mlp_in"])
-        trained = torch.from_numpy(GOLDEN["mlp_out_train"])
-        torch.testing.assert_close(mlp(x), trained, rtol=1e-4, atol=1e-5)
-        update_running_stats([mlp])
-        for ours, theirs in ((norm.running_mean, "mean_ema"), (norm.running_var, "var_ema")):
-            average = torch.from_numpy(GOLDEN[f"mlp_state:projector.batch_norm.~.{theirs}:average"])[0]
-            torch.testing.assert_close(ours, average, rtol=1e-5, atol=1e-6)
-        evaluated = torch.from_numpy(GOLDEN["mlp_out_eval_after_one_update"])
-        torch.testing.assert_close(mlp.eval()(x), evaluated, rtol=1e-4, atol=1e-5)
+@pytest.fixture
+def online() -> EncoderWithProjector:
+    """Return a small online network, identical in every test."""
+    torch.manual_seed(0)
+    return EncoderWithProjector(MODEL)
 
 
-def test_the_last_layer_has_neither_bias_nor_batch_norm() -> None:
-    """Check that the last layer of a projector has neither bias nor batch norm, whatever the depth (Table 14a)."""
-    for widths in ((3,), (8, 3), (8, 7, 3)):
-        mlp = MLP(5, widths)
-        linear = [m for m in mlp.modules() if isinstance(m, nn.Linear)]
-        assert tuple(layer.out_features for layer in linear) == widths
-        assert [layer.bias is not None for layer in linear] == [True] * (len(widths) - 1) + [False]
-        assert sum(isinstance(m, BatchNorm) for m in mlp.modules()) == len(widths) - 1
-        assert isinstance(mlp.layers[-1], nn.Linear)
-        assert mlp(torch.randn(4, 5)).shape == (4, 3)
+@pytest.fixture
+def views() -> list[torch.Tensor]:
+    """Return two views of four images."""
+    torch.manual_seed(1)
+    return [torch.randn(4, 3, 16, 16) for _ in range(2)]
 
 
-def test_the_last_layer_of_simclr_has_a_batch_norm() -> None:
-    """Check that SimCLR's last layer is followed by a batch norm without offset."""
-    mlp = MLP(5, (8, 3), output_norm=True)
-    last, norm = mlp.layers[-2:]
-    assert isinstance(last, nn.Linear)
-    assert isinstance(norm, BatchNorm)
-    assert last.bias is None
-    assert norm.bias is None
-    y = mlp(torch.randn(64, 5))
-    torch.testing.assert_close(y.mean(0), torch.zeros(3), rtol=0, atol=1e-5)
-    torch.testing.assert_close(y.var(0, correction=0), torch.ones(3), rtol=0, atol=1e-3)
+def test_predictor_maps_projections_to_projections() -> None:
+    """Check that the output of the predictor has the size of a projection."""
+    head = build_predictor(MODEL)
+    assert head(torch.randn(4, 8)).shape == (4, 8)
 
 
-def test_with_group_norm_rows_are_independent() -> None:
-    """Check that with group norm the output for an image does not depend on the other images in the batch."""
-    mlp = MLP(5, (32, 16), norm="group", output_norm=True).double()
-    x = torch.randn(6, 5, dtype=torch.float64)
-    torch.testing.assert_close(mlp(x)[:1], mlp(x[:1]))
-    assert mlp(x).std(0).min() > 0.01
-    assert sum(isinstance(m, nn.GroupNorm) for m in mlp.modules()) == 2
-    assert not any(isinstance(m, BatchNorm) for m in mlp.modules())
+def test_network_returns_representation_and_projection(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
+    """Check the shapes of representation and projection, and that all batch norms are of our own class."""
+    representation, projection = online(views[0])
+    assert representation.shape == (4, online.encoder.features)
+    assert projection.shape == (4, 8)
+    names = {type(m).__name__ for m in online.modules() if "Norm" in type(m).__name__}
+    assert names == {BatchNorm.__name__}
+
+
+def build(model: ModelSpec) -> nn.ModuleList:
+    """Return a predictor and an online network, always created with the same seed."""
+    torch.manual_seed(5)
+    head = build_predictor(model)
+    return nn.ModuleList([head, EncoderWithProjector(model)])
+
+
+@pytest.mark.parametrize("norm", ["group", "batch"])
+def test_with_group_norm_images_do_not_affect_each_other(norm: str) -> None:
+    """Check that with group norm an image's prediction does not depend on the rest of the batch."""
+    head, network = build(replace(MODEL, norm=norm, projector=(64, 32), predictor=(64, 32), output_norm=True)).double()
+    x = torch.randn(4, 3, 16, 16, dtype=torch.float64)
+    first = head(network(x)[1])[0]
+    x[1:] = torch.randn(3, 3, 16, 16, dtype=torch.float64)
+    distance = (head(network(x)[1])[0] - first).abs().max().item()
+    assert distance < 1e-12 if norm == "group" else distance > 1e-3
+
+
+def test_predictor_starts_as_the_identity() -> None:
+    """Check that RAFT's predictor starts as the identity."""
+    head = build_predictor(replace(MODEL, predictor=(8,), predictor_start="identity"))
+    x = torch.randn(4, 8)
+    assert torch.equal(head(x), x)
+    other = build_predictor(replace(MODEL, predictor=(8,)))
+    assert not torch.equal(other(x), x)
+
+
+def test_the_initial_scale_applies_to_weights_only() -> None:
+    """Check that the setting `initial_scale` multiplies only the weights of convolutions and linear layers."""
+    plain, scaled = (build(replace(MODEL, initial_scale=factor)) for factor in (1.0, 0.5))
+    after = torch.get_rng_state()
+    build(MODEL)
+    assert torch.equal(torch.get_rng_state(), after)
+    for (name, a), (_, b) in zip(plain.state_dict().items(), scaled.state_dict().items(), strict=True):
+        assert torch.equal(b, 0.5 * a if a.ndim > 1 else a), name
+    target = TargetNetwork(scaled[1]).network
+    assert torch.equal(target.encoder.conv1.weight, 0.5 * plain[1].encoder.conv1.weight)
+
+
+def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
+    """Check that supervised training and BYOL start with the same encoder weights if they have the same seed."""
+    torch.manual_seed(3)
+    model = replace(MODEL, projector=(), predictor=None, initial_scale=0.5)
+    network = build_classifier(model, 7)
+    torch.manual_seed(3)
+    online = EncoderWithProjector(replace(MODEL, initial_scale=0.5))
+    for (name, a), b in zip(network.encoder.state_dict().items(), online.encoder.state_dict().values(), strict=True):
+        assert torch.equal(a, b), name
+    x = torch.randn(4, 3, 16, 16)
+    y, layer = network.encoder(x), network.classifier
+    torch.testing.assert_close(network(x), y @ layer.weight.T + layer.bias)
+    assert layer.weight.shape == (7, 64)
+
+
+def test_initial_networks_never_change() -> None:
+    """Check that a seed gives the same initial networks as in earlier versions, by comparing sums of their weights."""
+    torch.manual_seed(3)
+    online, head = EncoderWithProjector(MODEL), build_predictor(MODEL)
+    sums = [sum(p.detach().double().abs().sum().item() for p in module.parameters()) for module in (online, head)]
+    assert sums == pytest.approx([3718.569261554512, 72.23600482055917], rel=1e-6)
+
+
+def test_the_output_norm_applies_to_projections_only() -> None:
+    """Check that the setting `output_norm` normalises projections, but not predictions."""
+    head, network = build(replace(MODEL, output_norm=True))
+    z = network(torch.randn(32, 3, 16, 16))[1]
+    torch.testing.assert_close(z.mean(0), torch.zeros(8), rtol=0, atol=1e-5)
+    assert isinstance(network.projector.layers[-1], BatchNorm)
+    assert isinstance(head.layers[-1], nn.Linear)

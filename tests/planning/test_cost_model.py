@@ -30,9 +30,7 @@ from harness.specs.logistic import PASSES_PER_FIT
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.segmentation import SegmentationSpec
 from harness.specs.untrained import UntrainedEncoderSpec
-from harness.training.distributed import Ranks
-from harness.training.state import build_state, build_supervised
-from harness.training.step import Plan, group_loss
+from tests.support.runs.small_pretrainings import initial_state
 
 MACHINE = Machine(
     device="device",
@@ -89,12 +87,13 @@ def pretraining(cell: str) -> PretrainSpec:
 def test_cost_of_a_pretraining(cell: str) -> None:
     """Check the cost of an update against torch's counter, which omits the first layer's input gradient."""
     spec, images = pretraining(cell), 4
-    ranks = Ranks.join(images, images)
-    state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, IMAGES)
+    state = initial_state(spec)
     view1, view2 = torch.randn(2, images, 3, 16, 16)
     with FlopCounterMode(display=False) as counter:
-        group_loss(state, plan.spec, view1, view2, ranks)[0].backward()
-    first = state.online.encoder.conv1.weight.numel() * 8 * 8  # multiply-adds of the first layer at 16 px, stride 2
+        state.method.loss(view1, view2)[0].backward()
+    first = (
+        state.method.online.encoder.conv1.weight.numel() * 8 * 8
+    )  # multiply-adds of the first layer at 16 px, stride 2
     per_image = counter.get_total_flops() / images + 2 * 2 * first
     assert estimate_cost(spec, {}, SCALE).flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
 
@@ -103,15 +102,15 @@ def test_cost_of_a_supervised_pretraining() -> None:
     """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
     spec = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
     assert isinstance(spec, PretrainSpec)
-    state = build_supervised(spec, 10, torch.device("cpu"), Ranks.join(32, 32))
+    state = initial_state(spec)
     with FlopCounterMode(display=False) as counter:
-        state.network(torch.randn(4, 3, 16, 16)).sum().backward()
-    first = state.network.encoder.conv1.weight.numel() * 8 * 8
+        state.method.network(torch.randn(4, 3, 16, 16)).sum().backward()
+    first = state.method.network.encoder.conv1.weight.numel() * 8 * 8
     per_image = counter.get_total_flops() / 4 + 2 * first
     found = estimate_cost(spec, {}, SCALE)
     assert found.flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
-    weights = sum(parameter.numel() for parameter in state.parameters())
-    encoder = sum(parameter.numel() for parameter in state.network.encoder.parameters())
+    weights = sum(parameter.numel() for parameter in state.trained_parameters())
+    encoder = sum(parameter.numel() for parameter in state.method.network.encoder.parameters())
     assert found.disk_bytes == pytest.approx(4 * (2 * 2 * weights + encoder), rel=0.1)
 
 
@@ -205,10 +204,10 @@ def test_measured_speeds_replace_assumed_ones() -> None:
 def test_disk_space_of_a_pretraining() -> None:
     """Check that a pretraining needs the disk space of two checkpoints, and then that of its encoder, within 10 %."""
     spec = pretraining("byol")
-    state = build_state(spec, torch.device("cpu"), Ranks.join(128, 128))
-    online = sum(parameter.numel() for parameter in state.parameters())
-    target = sum(parameter.numel() for parameter in state.target.parameters())
-    encoder = sum(parameter.numel() for parameter in state.online.encoder.parameters())
+    state = initial_state(spec)
+    online = sum(parameter.numel() for parameter in state.trained_parameters())
+    target = sum(parameter.numel() for parameter in state.method.target.parameters())
+    encoder = sum(parameter.numel() for parameter in state.method.online.encoder.parameters())
     found = estimate_cost(spec, {}, SCALE)
     assert found.temporary_bytes == pytest.approx(4 * 2 * (2 * online + target), rel=0.1)
     assert found.kept_bytes == pytest.approx(4 * encoder, rel=0.1)

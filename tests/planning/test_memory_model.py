@@ -14,7 +14,6 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from harness.config.expand import expand_table
 from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_regularisation_path
-from harness.models.norm import set_views_per_batch
 from harness.models.resnet import Convolution, ResNet, enable_recomputation
 from harness.planning.cost_model import read_network_costs
 from harness.planning.memory_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes
@@ -22,9 +21,8 @@ from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
-from harness.training.distributed import Ranks
-from harness.training.state import build_state
-from harness.training.step import Plan, update
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import initial_state
 
 BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").members[0].subject
 LARGE = pytest.mark.calibrate
@@ -59,20 +57,17 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
         is_bw=False, parents={"Global"}
     )  # torch's own module tracker fails if a network is called twice
     shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
-    state = fake_state(spec, Ranks.join(images, images), shapes_alone)
+    state = fake_state(spec, shapes_alone)
     if recomputes:  # both views in one batch, as in compiled updates on a GPU
         enable_recomputation(state.networks)
-        state.views_together = True
-        for network in state.networks:
-            set_views_per_batch(network, 2)
+        state.join_views()
     # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
     with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
         views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)
-        plan, ranks = Plan(spec, 1_281_167), Ranks.join(images, images)
-        update(state, plan, 0, [views], ranks)  # the first update allocates the momentum
+        train_step(state, [views])  # the first update allocates the momentum
         tracker.track_external(*state.networks, state.optimizer, *views)
         with tracker:
-            update(state, plan, 1, [views], ranks)
+            train_step(state, [views])
     return float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
 
 
@@ -169,11 +164,11 @@ def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
         4,
         min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96)),
     )
-    spec, ranks = declared(encoder, width, size, images, precision="float32"), Ranks.join(images, images)
-    state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, 1_281_167)
+    spec = declared(encoder, width, size, images, precision="float32")
+    state = initial_state(spec, images=1_281_167)
     compile_networks(state, "aot_eager_decomp_partition")  # this compiler back end generates no kernels
     views = [(torch.randn(images, 3, size, size), torch.randn(images, 3, size, size))]
-    update(state, plan, 0, views, ranks)  # the first update compiles the networks
+    train_step(state, views)  # the first update compiles the networks
     ours = {one.untyped_storage().data_ptr() for each in state.networks for one in each.state_dict().values()}
     kept: dict[int, Tensor] = {}
 
@@ -182,7 +177,7 @@ def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
         return tensor
 
     with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):
-        update(state, plan, 1, views, ranks)
+        train_step(state, views)
     found = sum(tensor.untyped_storage().nbytes() for place, tensor in kept.items() if place not in ours)
     assert found / (2 * images) == pytest.approx(
         read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes[size], rel=0.1

@@ -131,3 +131,13 @@ def test_a_tensor_that_is_listed_wrongly_is_not_read(tmp_path: Path, field: int,
     content[content.rindex(b"PK\x01\x02", 0, content.rindex(b"/data/0")) + field] ^= bit
     newest.write_bytes(content)
     assert checkpoints.latest() is None
+
+
+def test_a_checkpoint_of_another_version_is_not_loaded(tmp_path: Path) -> None:
+    """Check that a run starts again, with one line, if its checkpoints have a layout that it cannot load."""
+    for step in (1, 2):
+        torch.save({"step": step, "state": {"networks": []}}, tmp_path / f"checkpoint-{step:09d}.pt")
+    warnings: list[str] = []
+    assert Checkpoints(tmp_path, warnings.append).latest() is None
+    (line,) = warnings
+    assert line.endswith("checkpoint-000000002.pt was written by another version of the harness; the run starts again")

@@ -11,14 +11,14 @@ import torch
 from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
+from harness.methods.supervised import Supervised
 from harness.models.heads import Classifier
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet, Stem
 from harness.training import compilation
 from harness.training.compilation import compile_encoder, compile_for_training, compile_networks
 from harness.training.distributed import Ranks
-from harness.training.pretraining import pretraining_task
-from harness.training.supervised import Supervised
+from harness.training.pretraining import Pretraining
 from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
 
 CPU = torch.device("cpu")
@@ -99,7 +99,7 @@ def test_nothing_is_compiled_after_the_first_update(objective: dict[str, Any], d
         graphs.append(graph)
         return graph.forward
 
-    task = pretraining_task(pretrain(objective, update=8, statistics=4), digits, Ranks.join(8, 4))
+    task = Pretraining(pretrain(objective, update=8, statistics=4), digits, Ranks.join(8, 4))
     compile_networks(task.state, backend)
     batches = task.feed(0)
     task.update(0, next(batches))
@@ -108,11 +108,13 @@ def test_nothing_is_compiled_after_the_first_update(objective: dict[str, Any], d
     for step in range(1, 4):
         task.update(step, next(batches))
     assert len(graphs) == first
-    if isinstance(task, Supervised):
+    if isinstance(method := task.state.method, Supervised):
         views = torch.randn(8, 3, 16, 16)
-        logits = task.logits(views)
+        logits = method.predict_logits(views)
         scored = len(graphs)
-        torch.testing.assert_close(task.logits(views[:3]), logits[:3])  # the last batch of a split can be smaller
+        torch.testing.assert_close(
+            method.predict_logits(views[:3]), logits[:3]
+        )  # the last batch of a split can be smaller
         task.update(4, next(batches))
         assert len(graphs) == scored > first
     task.close()

@@ -9,20 +9,18 @@ import pytest
 import torch
 import torch.multiprocessing
 
-from harness.methods.own_method import OwnMethod
 from harness.specs.pretraining import PretrainSpec
 from harness.training import collapse_diagnostics
 from harness.training.batch_plan import BatchPlanError
 from harness.training.distributed import Ranks
-from harness.training.state import build_state, build_supervised
-from harness.training.step import Plan, update, update_supervised
+from harness.training.step import train_step
 from tests.support.ranks import on_two_ranks
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
-    IMAGES,
     MECHANISMS,
     SIMCLR,
+    initial_state,
     mechanism,
     noise,
     pretrain,
@@ -45,27 +43,21 @@ CASES = {
 
 def train(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute updates on this rank; return losses, diagnostics, and the networks as in a checkpoint."""
-    ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
-    state, plan = build_state(spec, torch.device("cpu"), ranks), Plan(spec, IMAGES)
-    if spec.objective.method is not None:
-        state.method = OwnMethod(spec.objective, EXAMPLE_METHODS[spec.objective.method.name])
+    state = initial_state(spec, method_file=spec.objective.method and EXAMPLE_METHODS[spec.objective.method.name])
+    ranks = state.ranks
     views = noise(updates * spec.schedule.update_batch)
     numbers = []
     for step in range(updates):
         positions = torch.from_numpy(ranks.plan.positions(step, step + 1)).split(ranks.plan.microbatch)
         batch = [(views[0][own], views[1][own]) for own in positions]
-        loss, seen = update(state, plan, step, batch, ranks)
-        everyone = ranks.gather_all(seen.projections)
+        loss, outputs = train_step(state, batch)
+        everyone = ranks.gather_all(outputs["projections"])
         numbers += [
             float(ranks.average(loss)),
             collapse_diagnostics.projection_spread(everyone),
             collapse_diagnostics.effective_rank(everyone),
         ]
-    saved = state.state_dict()
-    return {
-        "numbers": torch.tensor(numbers),
-        **{f"{i}.{name}": value for i, part in enumerate(saved["networks"]) for name, value in part.items()},
-    }
+    return {"numbers": torch.tensor(numbers), **state.state_dict()["method"]}
 
 
 CLASSES = 10
@@ -78,15 +70,15 @@ LABELLED = {
 def train_on_labels(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute supervised updates on this rank; return losses, and the network as in a checkpoint."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
-    state, plan = build_supervised(spec, CLASSES, torch.device("cpu"), ranks), Plan(spec, IMAGES)
+    state = initial_state(spec)
     view = noise(updates * spec.schedule.update_batch)[0]
     labels = torch.arange(len(view)) % CLASSES
     numbers = []
     for step in range(updates):
         positions = torch.from_numpy(ranks.plan.positions(step, step + 1)).split(ranks.plan.microbatch)
-        loss, _ = update_supervised(state, plan, step, [(view[own], labels[own]) for own in positions], ranks)
+        loss, _ = train_step(state, [(view[own], labels[own]) for own in positions])
         numbers.append(float(ranks.average(loss)))
-    return {"numbers": torch.tensor(numbers), **state.state_dict()["network"]}
+    return {"numbers": torch.tensor(numbers), **state.state_dict()["method"]}
 
 
 def updates_of(case: str) -> int:
@@ -158,4 +150,4 @@ def test_one_rank_needs_no_process_group() -> None:
     """Check that a single process needs no process group."""
     ranks = Ranks.split(9)
     ranks.agree(3)
-    assert (ranks.plan.microbatch, ranks.everyone, ranks.rank0_first(lambda: "done")) == (9, None, "done")
+    assert (ranks.plan.microbatch, ranks.world_group, ranks.rank0_first(lambda: "done")) == (9, None, "done")

@@ -13,10 +13,9 @@ from torch import Tensor, nn
 from harness.training import gradient_exchange
 from harness.training.distributed import Ranks
 from harness.training.gradient_exchange import average_gradients
-from harness.training.state import build_state
-from harness.training.step import Plan, update
+from harness.training.step import train_step
 from tests.support.ranks import first_of, on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise, pretrain
 
 UNREACHED = "0.weight"
 
@@ -109,7 +108,7 @@ def test_groups_do_not_communicate_at_the_same_time(statistics: int, monkeypatch
     with first_of(4):
         ranks = Ranks.join(8, statistics)
         views = noise(ranks.plan.microbatch)
-        update(build_state(spec, ranks.device, ranks), Plan(spec, IMAGES), 0, [views], ranks)
+        train_step(initial_state(spec, ranks.device), [views])
     assert len(used) > 10
     assert not any(used)
     assert not under_way

@@ -10,35 +10,49 @@ import pytest
 import torch
 
 from harness.data.storage.prepared_dataset import Dataset
+from harness.methods.base import Method
+from harness.methods.own_method import OwnMethod
 from harness.specs.pretraining import PretrainSpec
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch
 from harness.training.distributed import Ranks
-from harness.training.invariants import CHECK_EVERY, FirstUpdatesCheck, InvariantError, check_state, loss_range
+from harness.training.invariants import CHECK_EVERY, FirstUpdatesCheck, InvariantError, check_state
 from harness.training.pretraining import Pretraining
-from harness.training.state import State, SupervisedState, build_state, build_supervised
-from harness.training.step import Plan, update, update_supervised
+from harness.training.state import TrainingState
+from harness.training.step import train_step
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, SIMCLR, STOPPED, mechanism, noise, pretrain, supervised
+from tests.support.runs.small_pretrainings import (
+    BYOL,
+    SIMCLR,
+    STOPPED,
+    initial_state,
+    mechanism,
+    noise,
+    pretrain,
+    supervised,
+)
 
-CPU = torch.device("cpu")
 COLLAPSING: dict[str, Any] = {**STOPPED, "target": "online", "predictor": False}
 
 
-def begun(objective: dict[str, Any]) -> tuple[State, PretrainSpec, torch.Tensor, Ranks]:
+def begun(objective: dict[str, Any]) -> tuple[TrainingState, PretrainSpec, torch.Tensor]:
     """Return a pretraining after one update, with the update's loss."""
-    spec, ranks = pretrain(objective), Ranks.join(8, 8)
-    state = build_state(spec, CPU, ranks)
-    loss, *_ = update(state, Plan(spec, IMAGES), 0, [noise(8)], ranks)
-    return state, spec, loss, ranks
+    spec = pretrain(objective)
+    state = initial_state(spec)
+    return state, spec, train_step(state, [noise(8)])[0]
 
 
-def look(state: State | SupervisedState, spec: PretrainSpec, loss: torch.Tensor, ranks: Ranks) -> None:
+def loss_range(spec: PretrainSpec) -> tuple[float, float]:
+    """Return the range that the method of a pretraining declares for its loss."""
+    return initial_state(spec).method.loss_range()
+
+
+def look(state: TrainingState, spec: PretrainSpec, loss: torch.Tensor) -> None:
     """Check the invariants after an update with the expected images, so only networks or loss can violate them."""
-    check_state(state, spec, ranks)
-    first = FirstUpdatesCheck(lambda _step: np.arange(8), ranks, spec)
-    first.keep(state.updates - 1, torch.arange(8), loss)
-    first.look()
+    check_state(state, spec)
+    first = FirstUpdatesCheck(lambda _step: np.arange(8), state.ranks, state.method)
+    first.record(state.step - 1, torch.arange(8), loss)
+    first.check()
 
 
 @pytest.mark.parametrize(
@@ -51,20 +65,21 @@ def test_correct_pretrainings_pass(objective: dict[str, Any]) -> None:
 
 def test_supervised_runs_are_checked_too() -> None:
     """Check that supervised runs are checked for impossible losses and wrong batch statistics."""
-    spec, ranks = supervised(), Ranks.join(8, 8)
-    state = build_supervised(spec, 10, CPU, ranks)
-    loss, _ = update_supervised(state, Plan(spec, IMAGES), 0, [(noise(8)[0], torch.arange(8))], ranks)
-    look(state, spec, loss, ranks)
-    with pytest.raises(InvariantError, match=r"update 1: the loss is 0\.49, but supervised only allows 0\.50"):
-        look(state, spec, torch.tensor(0.49), ranks)
+    spec = supervised()
+    state = initial_state(spec)
+    loss, _ = train_step(state, [(noise(8)[0], torch.arange(8))])
+    look(state, spec, loss)
+    with pytest.raises(InvariantError, match=r"update 1: the loss is 0\.49, but Supervised only allows 0\.50"):
+        look(state, spec, torch.tensor(0.49))
+    state.ranks = Ranks.join(8, 4)
     with pytest.raises(InvariantError, match="batch statistics are over 4 images, not 8"):
-        look(state, spec, loss, Ranks.join(8, 4))
+        look(state, spec, loss)
 
 
 def test_a_target_that_shares_the_online_parameters_is_detected() -> None:
     """Check that a target network that shares the online network's parameters is detected."""
     state, *rest = begun(BYOL)
-    state.target.network = state.online
+    state.method.target.network = state.method.online
     with pytest.raises(InvariantError, match="update 1: the target shares parameters with the online network"):
         look(state, *rest)
 
@@ -74,7 +89,7 @@ def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any], word
     """Check that a missing target network is detected, and also a target network that the objective does not use."""
     state, *rest = begun(objective)
     other, *_ = begun(STOPPED if objective is BYOL else BYOL)
-    state.target = other.target
+    state.method.target = other.method.target
     with pytest.raises(InvariantError, match=words):
         look(state, *rest)
 
@@ -82,17 +97,16 @@ def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any], word
 def test_a_target_that_receives_gradients_is_detected() -> None:
     """Check that a target network that receives gradients is detected."""
     state, *rest = begun(BYOL)
-    assert state.target.network is not None
-    next(state.target.network.parameters()).requires_grad_(True)
+    next(state.method.target.network.parameters()).requires_grad_(True)
     with pytest.raises(InvariantError, match="gradient reaches the target"):
         look(state, *rest)
 
 
-@pytest.mark.parametrize("objective", [BYOL, STOPPED])
+@pytest.mark.parametrize("objective", [BYOL, {**BYOL, "target": "constant", "tau_base": None}])
 def test_a_missed_or_surplus_move_of_the_target_is_detected(objective: dict[str, Any]) -> None:
     """Check that an error is raised unless the target network moves exactly once per update."""
     state, *rest = begun(objective)
-    state.ema_updates += 1
+    state.method.target.updates += 1
     with pytest.raises(InvariantError, match="the target was updated"):
         look(state, *rest)
 
@@ -100,10 +114,10 @@ def test_a_missed_or_surplus_move_of_the_target_is_detected(objective: dict[str,
 @pytest.mark.parametrize(("objective", "loss"), [(BYOL, 8.1), (BYOL, -0.1), (SIMCLR, -9.0), (SIMCLR, 20.0)])
 def test_a_loss_outside_its_range_is_detected(objective: dict[str, Any], loss: float) -> None:
     """Check that a loss outside its possible range is detected, which hints at a wrong factor or normalisation."""
-    state, spec, _, ranks = begun(objective)
+    state, spec, _ = begun(objective)
     with pytest.raises(InvariantError, match="only allows"):
-        look(state, spec, torch.tensor(loss), ranks)
-    look(state, spec, torch.tensor(math.nan), ranks)  # no error, because the training loop reports NaN as divergence
+        look(state, spec, torch.tensor(loss))
+    look(state, spec, torch.tensor(math.nan))  # no error, because the training loop reports NaN as divergence
 
 
 def test_the_possible_range_of_each_loss() -> None:
@@ -120,10 +134,10 @@ def test_the_possible_range_of_each_loss() -> None:
 
 def test_statistics_over_the_wrong_batch_are_detected() -> None:
     """Check that batch statistics over the wrong number of images are detected; Table 16 varies only this number."""
-    state, spec, loss, _ = begun(BYOL)
-    half = Ranks(BatchPlan(8, 4))
+    state, spec, loss = begun(BYOL)
+    state.ranks = Ranks(BatchPlan(8, 4))
     with pytest.raises(InvariantError, match="statistics are over 4 images, not 8"):
-        look(state, spec, loss, half)
+        look(state, spec, loss)
 
 
 def test_images_that_are_read_twice_are_detected() -> None:
@@ -131,9 +145,9 @@ def test_images_that_are_read_twice_are_detected() -> None:
     wanted, ranks = np.array([5, 9, 2, 7]), Ranks.join(8, 8)
 
     def read(*images: int, wanted: np.ndarray = wanted) -> None:
-        first = FirstUpdatesCheck(lambda _step: wanted, ranks)
+        first = FirstUpdatesCheck(lambda _step: wanted, ranks, Method())
         for step in range(CHECK_EVERY):  # the images are checked only after LOOK_EVERY updates
-            first.keep(step, torch.tensor(images), torch.tensor(0.0))
+            first.record(step, torch.tensor(images), torch.tensor(0.0))
 
     read(9, 5, 7, 2)
     read(9, 9, 5, 2, wanted=np.array([9, 9, 5, 2]))  # image 9 is the last of one epoch and the first of the next
@@ -157,8 +171,12 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
 
 def test_the_loss_range_of_an_own_method() -> None:
     """Check that the loss of an own method must lie in the range that its file declares, and not in BYOL's."""
-    first = FirstUpdatesCheck(lambda _step: np.arange(8), Ranks.join(8, 8), own_method_spec(EXAMPLE_METHODS["vicreg"]))
+    first = FirstUpdatesCheck(
+        lambda _step: np.arange(8),
+        Ranks.join(8, 8),
+        OwnMethod(own_method_spec(EXAMPLE_METHODS["vicreg"]), EXAMPLE_METHODS["vicreg"]),
+    )
     for step, loss in enumerate((1e6, -1.0)):
-        first.keep(step, torch.arange(8), torch.tensor(loss))
+        first.record(step, torch.arange(8), torch.tensor(loss))
     with pytest.raises(InvariantError, match="update 2: the loss is -1, but vicreg only allows 0 to inf"):
-        first.look()
+        first.check()

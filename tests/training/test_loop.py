@@ -18,8 +18,7 @@ from harness.training import loop
 from harness.training.batch_plan import BatchPlan
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
-from harness.training.pretraining import Pretraining, pretraining_task
-from harness.training.supervised import Supervised
+from harness.training.pretraining import Pretraining
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain, supervised
 from tests.support.runs.task_checks import same
 
@@ -262,9 +261,9 @@ PLAIN = pretrain(BYOL, **SHAPE)
 
 def train(
     spec: PretrainSpec, digits: Dataset, folder: Path, stop_before: int | None = None, log: Log | None = None
-) -> Pretraining | Supervised:
+) -> Pretraining:
     """Run a real pretraining to its end, until it is interrupted, or until `log` requests a stop."""
-    task = pretraining_task(spec, digits, Ranks.join(32, 16))
+    task = Pretraining(spec, digits, Ranks.join(32, 16))
     task.total = UPDATES
     made = task.update
 
@@ -284,9 +283,7 @@ def train(
 
 
 @pytest.fixture(scope="module")
-def undisturbed(
-    digits: Dataset, tmp_path_factory: pytest.TempPathFactory
-) -> Callable[[PretrainSpec], Pretraining | Supervised]:
+def undisturbed(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Callable[[PretrainSpec], Pretraining]:
     """Return a function that trains each spec without interruption, and only once for all tests."""
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
 
@@ -299,13 +296,13 @@ def undisturbed(
 def test_an_interrupted_pretraining_gives_the_same_results(
     spec: PretrainSpec,
     stops: Sequence[int],
-    undisturbed: Callable[[PretrainSpec], Pretraining | Supervised],
+    undisturbed: Callable[[PretrainSpec], Pretraining],
     digits: Dataset,
     tmp_path: Path,
 ) -> None:
     """Check that an interrupted and resumed pretraining ends with the state and results of an undisturbed one."""
     whole = undisturbed(spec)
-    assert len(whole.state.history) == UPDATES
+    assert len(whole.history) == UPDATES
     for stop in stops:
         train(spec, digits, tmp_path / str(stop), stop_before=stop)
         resumed = train(spec, digits, tmp_path / str(stop))
@@ -317,7 +314,7 @@ def test_an_interrupted_pretraining_gives_the_same_results(
     "spec", [PLAIN, pretrain(SIMCLR, **SHAPE), supervised(**SHAPE)], ids=["byol", "simclr", "supervised"]
 )
 def test_a_stopped_pretraining_gives_the_same_results(
-    spec: PretrainSpec, undisturbed: Callable[[PretrainSpec], Pretraining | Supervised], digits: Dataset, tmp_path: Path
+    spec: PretrainSpec, undisturbed: Callable[[PretrainSpec], Pretraining], digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that a stopped and resumed pretraining ends with the state and results of an undisturbed one."""
     whole = undisturbed(spec)
@@ -329,7 +326,7 @@ def test_a_stopped_pretraining_gives_the_same_results(
 
 
 def test_resumption_from_the_previous_checkpoint(
-    undisturbed: Callable[[PretrainSpec], Pretraining | Supervised], digits: Dataset, tmp_path: Path
+    undisturbed: Callable[[PretrainSpec], Pretraining], digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that a run resumes from the previous checkpoint if the newest is truncated, with the same result."""
     whole = undisturbed(PLAIN)
@@ -346,7 +343,7 @@ def test_a_nan_loss_ends_the_run(digits: Dataset, tmp_path: Path) -> None:
 
     def update(step: int, batch: Any) -> None:
         if step == 2:
-            task.state.online.encoder.conv1.weight.data.fill_(torch.nan)
+            task.state.method.online.encoder.conv1.weight.data.fill_(torch.nan)
         made(step, batch)
 
     task.update = update  # type: ignore[method-assign]

@@ -31,7 +31,7 @@ def trained(spec: PretrainSpec, digits: Dataset, probe: bool, updates: int = UPD
 def test_the_classifier_does_not_affect_the_encoder(spec: PretrainSpec, digits: Dataset) -> None:
     """Check that the networks are identical, bit for bit, with and without the online classifier."""
     alone, watched = (trained(spec, digits, probe, 5) for probe in (False, True))
-    for a, b in zip(alone.state.parameters(), watched.state.parameters(), strict=True):
+    for a, b in zip(alone.state.trained_parameters(), watched.state.trained_parameters(), strict=True):
         assert torch.equal(a, b)
     assert "online_top1" not in alone.last_metrics()
 
@@ -51,7 +51,7 @@ def test_the_classifier_resumes_from_a_checkpoint(digits: Dataset) -> None:
     for before in (first, plain):
         task = Pretraining(spec, digits, Ranks.join(64, 64), True)
         task.load_state_dict(before.state_dict())
-        kept = torch.equal(task._probe.layer.weight, first._probe.layer.weight)  # type: ignore[union-attr]
+        kept = torch.equal(task._classifier.layer.weight, first._classifier.layer.weight)  # type: ignore[union-attr]
         assert kept == (before is first)
         task.update(6, next(task.feed(6)))
         task.close()

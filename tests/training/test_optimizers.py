@@ -42,6 +42,11 @@ def networks() -> tuple[nn.Module, nn.Module, nn.Module]:
     return ResNet("resnet_tiny"), MLP(64, (16, 8)), MLP(8, (16, 8))
 
 
+def optimizer_for(spec: OptimizerSpec, *parts: nn.Module | None) -> TorchOptimizer:
+    """Return the optimizer for a module with an encoder, a projector and a predictor."""
+    return build_optimizer(spec, nn.ModuleDict(dict(zip(("encoder", "projector", "predictor"), parts, strict=True))))
+
+
 def gradients(modules: tuple[nn.Module, ...], updates: int = 3) -> Iterator[None]:
     """Give every trainable parameter a random gradient, once per update."""
     generator = torch.Generator().manual_seed(1)
@@ -66,8 +71,8 @@ def train(optimizer: TorchOptimizer, modules: tuple[nn.Module, ...]) -> list[lis
 def test_the_default_is_lars_with_two_groups() -> None:
     """Check that the default optimizer gives exactly the same weights as LARS with two groups of parameters."""
     parts, others = networks(), networks()
-    optimizer = build_optimizer(lars(), *parts)
-    plain = LARS(parameter_groups(*others), lr=0.0, weight_decay=0.1)
+    optimizer = optimizer_for(lars(), *parts)
+    plain = LARS(parameter_groups([p for module in others for p in module.parameters()]), lr=0.0, weight_decay=0.1)
     shapes = [[[p.shape for p in group["params"]] for group in o.param_groups] for o in (optimizer, plain)]
     assert shapes[0] == shapes[1]
     for ours, theirs in zip(train(optimizer, parts), train(plain, others), strict=True):
@@ -77,13 +82,13 @@ def test_the_default_is_lars_with_two_groups() -> None:
 @pytest.mark.parametrize("declare", [lars, sgd, adam])
 def test_a_multiplier_scales_the_rate_of_its_own_part(declare: Any) -> None:
     """Check that a multiplier for one network's learning rate does not affect the other networks (Tables 21 and 22)."""
-    base = train(build_optimizer(declare(), *(parts := networks())), parts)
+    base = train(optimizer_for(declare(), *(parts := networks())), parts)
     spec = declare(predictor_multiplier=10.0, projector_multiplier=1.5)
-    found = train(build_optimizer(spec, *(parts := networks())), parts)
+    found = train(optimizer_for(spec, *(parts := networks())), parts)
     assert all(torch.equal(a, b) for a, b in zip(found[0], base[0], strict=True))
     for part, multiplier in ((1, 1.5), (2, 10.0)):
         alone = networks()[part]
-        optimizer = build_optimizer(declare(), nn.Identity(), nn.Identity(), alone)
+        optimizer = optimizer_for(declare(), nn.Identity(), nn.Identity(), alone)
         modules = networks()
         # the other networks are included only so that `alone` gets the same random gradients as in `train`
         modules = (*modules[:part], alone, *modules[part + 1 :])
@@ -100,7 +105,7 @@ def test_a_multiplier_of_0_freezes_a_part(declare: Any) -> None:
     """Check that a multiplier of 0 (Table 21) freezes the predictor, without gradients or optimizer state."""
     parts = networks()
     before = [p.detach().clone() for p in parts[2].parameters()]
-    optimizer = build_optimizer(declare(predictor_multiplier=0.0), *parts)
+    optimizer = optimizer_for(declare(predictor_multiplier=0.0), *parts)
     train(optimizer, parts)
     assert all(torch.equal(a, b) for a, b in zip(parts[2].parameters(), before, strict=True))
     parts[2](torch.randn(4, 8, requires_grad=True)).sum().backward()
@@ -112,7 +117,7 @@ def test_every_parameter_is_in_one_group_or_frozen(multiplier: float) -> None:
     """Check that every trainable parameter is in exactly one parameter group of the optimizer."""
     spec = lars(predictor_multiplier=multiplier, projector_multiplier=0.5)
     for encoder, projector, predictor in (networks(), (*networks()[:2], None)):
-        groups = build_optimizer(spec, encoder, projector, predictor).param_groups
+        groups = optimizer_for(spec, encoder, projector, predictor).param_groups
         held = [id(p) for group in groups for p in group["params"]]
         modules = [module for module in (encoder, projector, predictor) if module is not None]
         every = {id(p) for module in modules for p in module.parameters() if p.requires_grad}
@@ -125,7 +130,7 @@ def test_adam_equals_its_paper() -> None:
     """Check two updates against Kingma and Ba's Algorithm 1 with weight decay in the gradient."""
     head = nn.Linear(3, 2)
     parts = (head, nn.Identity(), nn.Identity())
-    optimizer = build_optimizer(adam(), *parts)
+    optimizer = optimizer_for(adam(), *parts)
     expected = []
     for p in head.parameters():
         w, m, v = p.detach().double().clone(), 0.0, 0.0
@@ -147,7 +152,7 @@ def test_adam_equals_its_paper() -> None:
 def test_sgd_equals_nesterovs_formula() -> None:
     """Check that SGD computes m = 0.9 m + g and w = w - rate (g + 0.9 m), and decays weights but not biases."""
     parts = networks()
-    optimizer = build_optimizer(sgd(), *parts)
+    optimizer = optimizer_for(sgd(), *parts)
     every = [p for module in parts for p in module.parameters()]
     expected = [(p.detach().double().clone(), torch.zeros_like(p, dtype=torch.float64)) for p in every]
     for _ in gradients(parts):
@@ -168,7 +173,7 @@ def test_the_rate_is_0_until_the_schedule_sets_it() -> None:
     for spec in (lars(), sgd(), adam()):
         parts = networks()
         before = [p.detach().clone() for module in parts for p in module.parameters()]
-        optimizer = build_optimizer(spec, *parts)
+        optimizer = optimizer_for(spec, *parts)
         next(gradients(parts))
         optimizer.step()
         after = [p for module in parts for p in module.parameters()]

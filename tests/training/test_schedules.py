@@ -5,7 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from harness.training.schedules import peak_learning_rate, step_decay, tau, total_updates, warmup_and_decay
+from harness.methods.byol import cosine_tau
+from harness.training.schedules import peak_learning_rate, step_decay, total_updates, warmup_and_decay
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = np.load(GOLDEN_FOLDER / "reference_schedules.npz")
@@ -21,7 +22,7 @@ def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: fl
     peak = peak_learning_rate(base, BATCH)
     steps = GOLDEN[f"sched{epochs}_steps"].tolist()
     rates = [warmup_and_decay(k, total, warmup, peak) for k in steps]
-    taus = [tau(k, total, tau_base) for k in steps]
+    taus = [cosine_tau(k, total, tau_base) for k in steps]
     # the tolerances allow for rounding, because BYOL's released code computes in float32
     np.testing.assert_allclose(rates, GOLDEN[f"sched{epochs}_lr"], rtol=1e-5, atol=1e-6)
     np.testing.assert_allclose(taus, GOLDEN[f"sched{epochs}_tau"], rtol=0, atol=1e-6)
@@ -35,8 +36,8 @@ def test_the_rate_starts_and_ends_at_0() -> None:
     assert warmup_and_decay(55, 100, 10, 2.0) == pytest.approx(1.0)
     assert warmup_and_decay(100, 100, 10, 2.0) == pytest.approx(0.0)
     assert warmup_and_decay(101, 100, 10, 2.0) == pytest.approx(0.0)
-    assert tau(0, 100, 0.99) == pytest.approx(0.99)
-    assert tau(100, 100, 0.99) == 1
+    assert cosine_tau(0, 100, 0.99) == pytest.approx(0.99)
+    assert cosine_tau(100, 100, 0.99) == 1
 
 
 def test_without_a_warm_up_the_rate_starts_at_its_peak() -> None:
@@ -60,11 +61,6 @@ def test_a_rate_without_decay() -> None:
     rates = [warmup_and_decay(k, 100, 10, 2.0, "none") for k in range(100)]
     assert rates[:10] == [warmup_and_decay(k, 100, 10, 2.0) for k in range(10)]
     assert set(rates[10:]) == {2.0}
-
-
-def test_a_constant_tau() -> None:
-    """Check that tau stays constant in the RAFT paper's schedule."""
-    assert {tau(k, 100, 0.996, "constant") for k in range(101)} == {0.996}
 
 
 def test_a_rate_falls_to_a_tenth_at_each_drop() -> None:

@@ -11,21 +11,27 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.training.distributed import Ranks
-from harness.training.invariants import LOSS_RANGE_TOLERANCE, check_state, loss_range
-from harness.training.state import State, build_state
-from harness.training.step import Plan, group_loss, update
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
+from harness.training.invariants import LOSS_RANGE_TOLERANCE, check_state
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import (
+    BYOL,
+    IMAGES,
+    MECHANISMS,
+    SIMCLR,
+    initial_state,
+    mechanism,
+    noise,
+    online_parameters,
+    pretrain,
+)
 
-CPU = torch.device("cpu")
 pytestmark = pytest.mark.usefixtures("float64")
 
 
-def start(objective: dict[str, Any], update_batch: int = 8, statistics: int = 8) -> tuple[State, Plan, Ranks]:
-    """Return what `update` needs to begin a pretraining: its state, its plan and its ranks."""
-    spec = pretrain(objective, update=update_batch, statistics=statistics)
-    ranks = Ranks.join(update_batch, statistics)
-    return build_state(spec, CPU, ranks), Plan(spec, IMAGES), ranks
+def start(objective: dict[str, Any], update_batch: int = 8, statistics: int = 8) -> TrainingState:
+    """Return the initial state of a pretraining."""
+    return initial_state(pretrain(objective, update=update_batch, statistics=statistics))
 
 
 def groups(images: int, statistics: int, seed: int = 0) -> list[tuple[Tensor, Tensor]]:
@@ -37,62 +43,63 @@ def groups(images: int, statistics: int, seed: int = 0) -> list[tuple[Tensor, Te
 @pytest.mark.parametrize("objective", [BYOL, SIMCLR])
 def test_an_update_uses_the_mean_gradient_of_its_groups(objective: dict[str, Any]) -> None:
     """Check that an update uses the mean gradient of its groups of images, which have separate batch statistics."""
-    state, plan, ranks = start(objective, update_batch=12, statistics=4)
+    state = start(objective, update_batch=12, statistics=4)
     batch = groups(12, 4)
-    expected = [torch.zeros_like(parameter) for parameter in state.parameters()]
+    expected = [torch.zeros_like(parameter) for parameter in state.trained_parameters()]
     losses = []
     for view1, view2 in batch:
         alone = copy.deepcopy(state)
-        loss, _ = group_loss(alone, plan.spec, view1, view2, ranks)
-        gradients = torch.autograd.grad(loss, alone.parameters())
+        loss, _ = alone.method.loss(view1, view2)
+        gradients = torch.autograd.grad(loss, alone.trained_parameters())
         expected = [total + gradient / 3 for total, gradient in zip(expected, gradients, strict=True)]
         losses.append(float(loss.detach()))
-    loss, seen = update(state, plan, 0, batch, ranks)
-    for parameter, gradient in zip(state.parameters(), expected, strict=True):
+    loss, outputs = train_step(state, batch)
+    for parameter, gradient in zip(state.trained_parameters(), expected, strict=True):
         torch.testing.assert_close(parameter.grad, gradient, rtol=1e-10, atol=1e-12)
     assert float(loss) == pytest.approx(sum(losses) / 3, rel=1e-12)
-    assert len(seen.projections) == 12, "the diagnostics must cover the whole update"
+    assert len(outputs["projections"]) == 12, "the diagnostics must cover the whole update"
 
 
 def test_groups_do_not_share_statistics() -> None:
     """Check that images of different groups share neither batch-norm statistics nor contrastive negatives."""
-    whole, plan, ranks = start(SIMCLR, 8, 8)
-    halves, half_plan, half_ranks = start(SIMCLR, 8, 4)
-    one, _ = update(whole, plan, 0, groups(8, 8), ranks)
-    other, _ = update(halves, half_plan, 0, groups(8, 4), half_ranks)
+    whole = start(SIMCLR, 8, 8)
+    halves = start(SIMCLR, 8, 4)
+    one, _ = train_step(whole, groups(8, 8))
+    other, _ = train_step(halves, groups(8, 4))
     assert abs(float(one) - float(other)) > 0.01
 
 
 @pytest.mark.parametrize("step", [0, 3])
 def test_the_target_moves_by_the_formula(step: int) -> None:
     """Check the target's update xi <- tau_k xi + (1 - tau_k) theta: k starts at 0, and theta is already updated."""
-    state, plan, ranks = start(BYOL)
-    assert state.target.network is not None
-    before = [xi.clone() for xi in state.target.network.parameters()]
-    theta0 = [theta.clone() for theta in state.online.parameters()]
-    update(state, plan, step, groups(8, 8), ranks)
+    state = start(BYOL)
+    state.step = step
+    before = [xi.clone() for xi in state.method.target.network.parameters()]
+    theta0 = [theta.clone() for theta in state.method.online.parameters()]
+    train_step(state, groups(8, 8))
     total = 2 * IMAGES // 8
     tau = 1 - (1 - 0.9) * (math.cos(math.pi * step / total) + 1) / 2
-    assert any(not torch.equal(a, b) for a, b in zip(theta0, state.online.parameters(), strict=True))
-    moved = zip(before, state.online.parameters(), state.target.network.parameters(), strict=True)
+    assert any(not torch.equal(a, b) for a, b in zip(theta0, state.method.online.parameters(), strict=True))
+    moved = zip(before, state.method.online.parameters(), state.method.target.network.parameters(), strict=True)
     for xi, theta, now in moved:
         torch.testing.assert_close(now, tau * xi + (1 - tau) * theta, rtol=1e-12, atol=1e-15)
 
 
 def test_the_target_moves_once_per_update() -> None:
     """Check that the target network changes only once per update, even if the update accumulates several gradients."""
-    state, plan, ranks = start(BYOL, update_batch=8, statistics=2)
+    state = start(BYOL, update_batch=8, statistics=2)
     for step in range(3):
-        update(state, plan, step, groups(8, 2, seed=step), ranks)
-    assert state.updates == state.ema_updates == 3
+        train_step(state, groups(8, 2, seed=step))
+    assert state.step == state.method.metrics()["ema_updates"] == 3
 
 
 def test_the_learning_rate_follows_the_schedule() -> None:
     """Check that the learning rate has its peak at update 0, and half of this value after half of the updates."""
-    state, plan, ranks = start(BYOL)
+    state = start(BYOL)
     peak = 1.0 * 8 / 256
-    for step, expected in ((0, peak), (plan.total // 2, peak / 2)):
-        update(state, plan, step, groups(8, 8), ranks)
+    for step, expected in ((0, peak), (state.total // 2, peak / 2)):
+        state.step = step
+        train_step(state, groups(8, 8))
         for group in state.optimizer.param_groups:
             assert group["lr"] == pytest.approx(expected, rel=1e-12)
 
@@ -109,41 +116,40 @@ def test_every_variant_trains(predictor: bool, target: str, beta: float) -> None
         "beta": beta,
         "temperature": 0.1 if beta else None,
     }
-    state, plan, ranks = start(objective)
-    before = [parameter.clone() for parameter in state.parameters()]
-    frozen = copy.deepcopy(state.target.state_dict())
+    state = start(objective)
+    before = [parameter.clone() for parameter in state.trained_parameters()]
+    frozen = {name: weight.clone() for name, weight in state.method.named_parameters() if name.startswith("target.")}
     for step in range(2):
-        loss, _ = update(state, plan, step, groups(8, 8, seed=step), ranks)
+        loss, _ = train_step(state, groups(8, 8, seed=step))
         assert math.isfinite(float(loss))
-    assert all(not torch.equal(a, b) for a, b in zip(before, state.parameters(), strict=True) if b.ndim > 1)
-    assert state.ema_updates == (2 if target == "ema" else 0)
+    assert all(not torch.equal(a, b) for a, b in zip(before, state.trained_parameters(), strict=True) if b.ndim > 1)
+    assert state.method.metrics()["ema_updates"] == (2 if target == "ema" else 0)
     assert bool(frozen) == (target in ("ema", "constant"))
     if target == "constant":
-        weights = [name for name in frozen if not name.split(".")[-1].startswith("running")]
-        assert all(torch.equal(frozen[name], state.target.state_dict()[name]) for name in weights)
+        assert all(torch.equal(weight, state.method.get_parameter(name)) for name, weight in frozen.items())
 
 
 @pytest.mark.parametrize("name", MECHANISMS)
 def test_every_mechanism_trains(name: str) -> None:
     """Check for the variants in Tables 14 to 22 and RAFT that losses are in range and only trainable weights change."""
-    spec, ranks = mechanism(name), Ranks.join(8, 8)
-    state, plan = build_state(spec, CPU, ranks), Plan(spec, IMAGES)
+    spec = mechanism(name)
+    state = initial_state(spec)
     assert {id(parameter) for group in state.optimizer.param_groups for parameter in group["params"]} == {
-        id(parameter) for parameter in state.parameters() if parameter.requires_grad
+        id(parameter) for parameter in online_parameters(state) if parameter.requires_grad
     }
-    before = [parameter.clone() for parameter in state.parameters()]
+    before = [parameter.clone() for parameter in online_parameters(state)]
     losses = []
     for step in range(3):
-        loss, _ = update(state, plan, step, groups(8, 8, seed=step), ranks)
-        check_state(state, spec, ranks)
-        low, high = loss_range(spec)
+        loss, _ = train_step(state, groups(8, 8, seed=step))
+        check_state(state, spec)
+        low, high = state.method.loss_range()
         assert low - LOSS_RANGE_TOLERANCE <= float(loss) <= high + LOSS_RANGE_TOLERANCE
         losses.append(float(loss))
     assert all(math.isfinite(loss) for loss in losses)
-    for old, parameter in zip(before, state.parameters(), strict=True):
+    for old, parameter in zip(before, online_parameters(state), strict=True):
         if parameter.ndim > 1:
             assert torch.equal(old, parameter) != parameter.requires_grad
-    assert any(not parameter.requires_grad for parameter in state.parameters()) == (name == "frozen predictor")
+    assert any(not parameter.requires_grad for parameter in online_parameters(state)) == (name == "frozen predictor")
 
 
 def test_learning_rate_multipliers_affect_only_their_head() -> None:
@@ -154,11 +160,11 @@ def test_learning_rate_multipliers_affect_only_their_head() -> None:
         if name == "plain":
             optimizer = replace(spec.optimizer, predictor_multiplier=1.0, projector_multiplier=1.0)
             spec = replace(spec, optimizer=optimizer)
-        state, ranks = build_state(spec, CPU, Ranks.join(8, 8)), Ranks.join(8, 8)
-        assert state.predictor is not None
-        parts = (state.online.encoder, state.online.projector, state.predictor)
+        state = initial_state(spec)
+        assert state.method.predictor is not None
+        parts = (state.method.online.encoder, state.method.online.projector, state.method.predictor)
         before = [[parameter.clone() for parameter in part.parameters()] for part in parts]
-        update(state, Plan(spec, IMAGES), 0, groups(8, 8), ranks)
+        train_step(state, groups(8, 8))
         moves[name] = [
             [new - old for old, new in zip(olds, part.parameters(), strict=True)]
             for olds, part in zip(before, parts, strict=True)
@@ -170,8 +176,8 @@ def test_learning_rate_multipliers_affect_only_their_head() -> None:
 
 def test_running_statistics_move_once_per_update() -> None:
     """Check that running statistics change once per update, not once per forward pass."""
-    state, plan, ranks = start(BYOL, update_batch=12, statistics=4)
-    norm = state.online.encoder.bn1
+    state = start(BYOL, update_batch=12, statistics=4)
+    norm = state.method.online.encoder.bn1
     norm.running_mean.fill_(1e6)
-    update(state, plan, 0, groups(12, 4), ranks)
+    train_step(state, groups(12, 4))
     torch.testing.assert_close(norm.running_mean, torch.full_like(norm.running_mean, 0.9e6), rtol=1e-5, atol=0)

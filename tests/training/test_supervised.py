@@ -15,22 +15,22 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.models.heads import build_classifier
 from harness.models.norm import BATCH_STATISTICS, find_batch_norms, update_running_stats
 from harness.training.distributed import Ranks
-from harness.training.supervised import Supervised
+from harness.training.pretraining import Pretraining
 from tests.support.runs.small_pretrainings import supervised
 
 CPU = torch.device("cpu")
 
 
 @pytest.fixture
-def task(digits: Dataset) -> Iterator[Supervised]:
+def task(digits: Dataset) -> Iterator[Pretraining]:
     """Return a supervised training with updates of 64 images, whose halves have separate batch-norm statistics."""
-    made = Supervised(supervised(update=64, statistics=32, epochs=2), digits, Ranks.join(64, 32))
+    made = Pretraining(supervised(update=64, statistics=32, epochs=2), digits, Ranks.join(64, 32))
     yield made
     made.close()
 
 
 @pytest.mark.usefixtures("float64")
-def test_first_updates_equal_plain_torch(task: Supervised, digits: Dataset) -> None:
+def test_first_updates_equal_plain_torch(task: Pretraining, digits: Dataset) -> None:
     """Check the first updates against torch's SGD and cross-entropy in a simple loop."""
     torch.manual_seed(task.spec.seed)
     network = build_classifier(task.spec.model, digits.classes).double()
@@ -50,36 +50,38 @@ def test_first_updates_equal_plain_torch(task: Supervised, digits: Dataset) -> N
         update_running_stats([network])
         task.update(step, batch)
         assert task.last_metrics()["loss"] == pytest.approx(sum(loss.item() for loss in losses) / 2, rel=1e-12)
-    ours = task.state.network.state_dict()
+    ours = task.state.method.network.state_dict()
     for name, value in network.state_dict().items():
         torch.testing.assert_close(ours[name], value, rtol=1e-10, atol=1e-12, msg=lambda text, name=name: name + text)
 
 
-def test_only_the_encoder_is_saved(task: Supervised, tmp_path: Path) -> None:
+def test_only_the_encoder_is_saved(task: Pretraining, tmp_path: Path) -> None:
     """Check that only the encoder is saved, without the classifier and with the encoder's parameter names."""
     task.save_encoder(tmp_path / "encoder.safetensors")
-    saved, encoder = load_file(tmp_path / "encoder.safetensors"), task.state.network.encoder.state_dict()
+    saved, encoder = load_file(tmp_path / "encoder.safetensors"), task.state.method.network.encoder.state_dict()
     assert saved.keys() == encoder.keys()
     assert all(torch.equal(saved[name], encoder[name]) for name in saved)
 
 
-def test_logits_use_running_statistics(task: Supervised) -> None:
+def test_logits_use_running_statistics(task: Pretraining) -> None:
     """Check that logits are computed with running statistics, and that the network stays in training mode."""
     feed = task.feed(0)
     for step in range(2):
         task.update(step, next(feed))
     (view,) = next(feed).groups[0]
-    torch.testing.assert_close(task.logits(view)[:1], task.logits(view[:1]), rtol=1e-4, atol=1e-5)
-    assert task.state.network.training
-    assert not any(norm.seen_count.any() for norm in find_batch_norms(task.state.network))
+    torch.testing.assert_close(
+        task.state.method.predict_logits(view)[:1], task.state.method.predict_logits(view[:1]), rtol=1e-4, atol=1e-5
+    )
+    assert task.state.method.network.training
+    assert not any(norm.seen_count.any() for norm in find_batch_norms(task.state.method.network))
 
 
-def test_diagnostics(task: Supervised) -> None:
+def test_diagnostics(task: Pretraining) -> None:
     """Check that `train_top1` is the accuracy on the images of an update, and that results average five reports."""
     reports = []
     for step, batch in zip(range(7), task.feed(0), strict=False):
-        before = [task.state.network(view).argmax(1) for (view,) in batch.groups]
-        for norm in find_batch_norms(task.state.network):
+        before = [task.state.method.network(view).argmax(1) for (view,) in batch.groups]
+        for norm in find_batch_norms(task.state.method.network):
             for name in BATCH_STATISTICS:
                 getattr(norm, name).zero_()
         task.update(step, batch)

@@ -22,8 +22,9 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
-from harness.training.pretraining import pretraining_task
+from harness.training.pretraining import Pretraining
 from tests.support import GOLDEN_FOLDER
+from tests.support.runs.small_pretrainings import online_parameters
 
 pytestmark = pytest.mark.usefixtures("float64")
 GOLDEN = GOLDEN_FOLDER / "trajectories"
@@ -56,14 +57,14 @@ def _halved(spec: PretrainSpec) -> PretrainSpec:
 def trajectory(spec: PretrainSpec, dataset: Dataset) -> Trajectory:
     """Return the losses of the first updates and the sum of the absolute parameters after them."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
-    task = pretraining_task(spec, dataset, ranks)
+    task = Pretraining(spec, dataset, ranks)
     losses = []
     feed = task.feed(0)
     for step in range(UPDATES):
         task.update(step, next(feed))
         losses.append(_rounded(task.last_metrics()["loss"]))
     task.close()
-    total = sum(float(parameter.detach().abs().sum()) for parameter in task.state.parameters())
+    total = sum(float(parameter.detach().abs().sum()) for parameter in online_parameters(task.state))
     return {"losses": losses, "parameters": _rounded(total)}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import torch
@@ -11,6 +12,9 @@ from torch import Tensor
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import ModelSpec, ObjectiveSpec, OptimizerSpec, PretrainData, PretrainSpec, ScheduleSpec
 from harness.specs.views import ViewPair, ViewSpec
+from harness.training.distributed import CPU, Ranks
+from harness.training.pretraining import build_pretraining_state
+from harness.training.state import TrainingState
 
 SIZE = 16
 IMAGES = 64
@@ -104,6 +108,19 @@ def supervised(**how: Any) -> PretrainSpec:
     """Return a supervised pretraining with SGD."""
     spec = pretrain(SUPERVISED, **how)
     return replace(spec, optimizer=replace(spec.optimizer, name="sgd", weight_decay=1e-2, trust=None))
+
+
+def initial_state(
+    spec: PretrainSpec, device: torch.device = CPU, images: int = IMAGES, method_file: Path | None = None
+) -> TrainingState:
+    """Return the state with which this process begins a pretraining on `images` images of ten classes."""
+    ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch, device)
+    return build_pretraining_state(spec, images, 10, ranks, method_file)
+
+
+def online_parameters(state: TrainingState) -> list[Tensor]:
+    """Return all parameters except those of the target network, including those of a frozen predictor."""
+    return [parameter for name, parameter in state.method.named_parameters() if not name.startswith("target.")]
 
 
 def noise(positions: int, seed: int = 0) -> tuple[Tensor, Tensor]:

@@ -18,23 +18,22 @@ from harness.config.expand import expand_table
 from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
-from harness.models.norm import set_views_per_batch
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.training import invariants
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
-from harness.training.pretraining import pretraining_task
-from harness.training.state import State, build_state
-from harness.training.step import Plan, update
+from harness.training.pretraining import Pretraining
+from harness.training.state import TrainingState
+from harness.training.step import train_step
 from tests.support.ranks import on_two_ranks
 from tests.support.runs.small_pretrainings import (
     BYOL,
-    IMAGES,
     MECHANISMS,
     SIMCLR,
     SIZE,
+    initial_state,
     mechanism,
     noise,
     pretrain,
@@ -71,16 +70,15 @@ def test_several_arrays_are_copied_in_one_transfer(accelerator: ModuleType) -> N
     assert all(np.array_equal(there[name].cpu().numpy(), array) for name, array in arrays.items())
 
 
-def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple[State, list[float]]:
+def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple[TrainingState, list[float]]:
     """Return a pretraining's state after some updates, and the losses of these updates."""
-    ranks, plan = Ranks.join(8, 8), Plan(spec, IMAGES)
-    state = build_state(spec, device, ranks)
+    state = initial_state(spec, device)
     first, second = (view.to(device).split(8) for view in noise(8 * updates))
     losses = []
     for step in range(updates):
-        loss, _ = update(state, plan, step, [(first[step], second[step])], ranks)
-        invariants.check_state(state, spec, ranks)
-        low, high = invariants.loss_range(spec)
+        loss, _ = train_step(state, [(first[step], second[step])])
+        invariants.check_state(state, spec)
+        low, high = state.method.loss_range()
         assert low - invariants.LOSS_RANGE_TOLERANCE <= float(loss) <= high + invariants.LOSS_RANGE_TOLERANCE
         losses.append(float(loss))
     return state, losses
@@ -97,11 +95,9 @@ def test_updates_equal_those_on_the_cpu(accelerator: ModuleType, name: str) -> N
 
 
 @contextmanager
-def as_compiled(state: State) -> Iterator[None]:
+def as_compiled(state: TrainingState) -> Iterator[None]:
     """Run the code for compiled networks uncompiled: the compiler cannot trace tensors of the simulated device."""
-    state.views_together = True
-    for network in state.networks:
-        set_views_per_batch(network, 2)
+    state.join_views()
     with mock.patch("torch.compiler.is_compiling", return_value=True):
         yield
 
@@ -113,12 +109,12 @@ def test_the_host_does_not_wait_for_an_update(accelerator: ModuleType, name: str
     Checkpoints(tmp_path).save(1, begun.state_dict())
     saved = Checkpoints(tmp_path).latest()
     assert saved is not None
-    resumed = build_state(SPECS[name], accelerator.DEVICE, Ranks.join(8, 8))
+    resumed = initial_state(SPECS[name], accelerator.DEVICE)
     resumed.load_state_dict(saved[1])
     first, second = (view.to(accelerator.DEVICE) for view in noise(8))
     for state, way in ((begun, nullcontext()), (resumed, nullcontext()), (begun, as_compiled(begun))):
         with way, accelerator.host_waits() as waits:
-            update(state, Plan(SPECS[name], IMAGES), 1, [(first, second)], Ranks.join(8, 8))
+            train_step(state, [(first, second)])
         assert not waits
 
 
@@ -128,13 +124,13 @@ def _waits_of_a_rank(_rank: int) -> dict[str, dict[str, int]]:
 
     found = {}
     for (name, objective), statistics in itertools.product({"byol": BYOL, "simclr": SIMCLR}.items(), (8, 4, 2)):
-        spec, ranks = pretrain(objective, update=8, statistics=statistics), Ranks.join(8, statistics)
-        state, plan = build_state(spec, accelerator.DEVICE, ranks), Plan(spec, IMAGES)
-        shape = (2, ranks.plan.groups_per_rank, ranks.plan.microbatch, 3, SIZE, SIZE)
+        spec = pretrain(objective, update=8, statistics=statistics)
+        state = initial_state(spec, accelerator.DEVICE)
+        shape = (2, state.ranks.plan.groups_per_rank, state.ranks.plan.microbatch, 3, SIZE, SIZE)
         views = list(zip(*torch.randn(shape).to(accelerator.DEVICE), strict=True))
         for way, compiled in {"plain": nullcontext(), "as compiled": as_compiled(state)}.items():
             with compiled, accelerator.host_waits() as waits:
-                update(state, plan, 0, views, ranks)
+                train_step(state, views)
             found[f"{name}, {statistics}, {way}"] = dict(waits)
     return found
 
@@ -186,4 +182,4 @@ def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
         spec = expand_table("5b", "laptop", 1, "byol").members[0].evaluation
         assert isinstance(spec, LinearSpec)
         return LinearEvaluation(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
-    return pretraining_task(pretrain(BYOL) if name == "pretrain" else supervised(), digits, Ranks.join(8, 8, device))
+    return Pretraining(pretrain(BYOL) if name == "pretrain" else supervised(), digits, Ranks.join(8, 8, device))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import resource
 from dataclasses import replace
 
@@ -11,13 +10,11 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.specs.pretraining import PretrainSpec
 from harness.training import precision
-from harness.training.distributed import Ranks
 from harness.training.precision import prepare_device
-from harness.training.state import State, build_state
-from harness.training.step import Plan, group_loss, update
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, MECHANISMS, SIMCLR, mechanism, noise, pretrain
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import BYOL, MECHANISMS, SIMCLR, initial_state, mechanism, noise, pretrain
 
 CPU = torch.device("cpu")
 SPECS = {"byol": pretrain(BYOL), "simclr": pretrain(SIMCLR), **{name: mechanism(name) for name in MECHANISMS}}
@@ -27,11 +24,11 @@ SPECS = {"byol": pretrain(BYOL), "simclr": pretrain(SIMCLR), **{name: mechanism(
 LOSS, DIRECTION = 0.1, 0.93
 
 
-def loss_and_gradient(state: State, spec: PretrainSpec) -> tuple[Tensor, Tensor]:
+def loss_and_gradient(state: TrainingState) -> tuple[Tensor, Tensor]:
     """Return the loss and the gradient of eight images that share batch-norm statistics."""
     first, second = (view.float() for view in noise(8))
-    loss, _ = group_loss(state, spec, first, second, Ranks.join(8, 8))
-    found = torch.autograd.grad(loss, [p for p in state.parameters() if p.requires_grad], allow_unused=True)
+    loss, _ = state.method.loss(first, second)
+    found = torch.autograd.grad(loss, state.trained_parameters(), allow_unused=True)
     return loss.detach(), torch.cat([gradient.flatten() for gradient in found if gradient is not None])
 
 
@@ -39,9 +36,8 @@ def loss_and_gradient(state: State, spec: PretrainSpec) -> tuple[Tensor, Tensor]
 def test_bfloat16_stays_near_float32(name: str) -> None:
     """Check that bfloat16 gives nearly the same loss and gradient as float32, for every kind of loss and network."""
     spec = SPECS[name]
-    state = build_state(spec, CPU, Ranks.join(8, 8))
-    exact, gradient = loss_and_gradient(copy.deepcopy(state), spec)
-    rounded, other = loss_and_gradient(copy.deepcopy(state), replace(spec, precision="bfloat16"))
+    exact, gradient = loss_and_gradient(initial_state(spec))
+    rounded, other = loss_and_gradient(initial_state(replace(spec, precision="bfloat16")))
     assert rounded.dtype == torch.float32
     assert not torch.equal(gradient, other)
     assert float(rounded) == pytest.approx(float(exact), rel=LOSS, abs=LOSS)
@@ -51,17 +47,16 @@ def test_bfloat16_stays_near_float32(name: str) -> None:
 def test_weights_stay_in_float32() -> None:
     """Check that weights, statistics and target network stay in float32, because bfloat16 would lose small changes."""
     spec = replace(SPECS["byol"], precision="bfloat16")
-    ranks = Ranks.join(8, 8)
-    state = build_state(spec, CPU, ranks)
+    state = initial_state(spec)
     seen: set[torch.dtype] = set()
-    state.online.encoder.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
+    state.method.online.encoder.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
     first, second = (view.float() for view in noise(8))
-    update(state, Plan(spec, IMAGES), 0, [(first, second)], ranks)
+    train_step(state, [(first, second)])
     assert seen == {torch.bfloat16}
-    kept = [*state.parameters(), *(buffer for network in state.networks for buffer in network.buffers())]
+    kept = [*state.trained_parameters(), *(buffer for network in state.networks for buffer in network.buffers())]
     kept += [tensor for one in state.optimizer.state.values() for tensor in one.values()]
-    assert state.target.network is not None
-    assert {tensor.dtype for tensor in (*kept, *state.target.network.parameters())} == {torch.float32}
+    assert state.method.target.network is not None
+    assert {tensor.dtype for tensor in (*kept, *state.method.target.network.parameters())} == {torch.float32}
 
 
 @pytest.mark.parametrize(("name", "rounds"), [("float32", False), ("tf32", True), ("bfloat16", False)])

@@ -20,11 +20,10 @@ from harness.specs.base import Precision
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
-from harness.training.precision import autocast_networks
-from harness.training.state import build_state
-from harness.training.step import Plan, update
+from harness.training.precision import autocast_networks, parameter_dtype
+from harness.training.step import train_step
 from tests.support.ranks import on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, initial_state, noise, pretrain
 
 CPU = torch.device("cpu")
 UPDATES, BATCH, TOLERANCE = 50, 16, 1e-10
@@ -126,12 +125,12 @@ class Reference:
 
     def __init__(self, statistics: int, precision: Precision = "float64", batch: int = BATCH) -> None:
         self.spec, self.statistics, self.batch = declared(statistics, precision, batch), statistics, batch
-        state = build_state(self.spec, CPU, Ranks.join(batch, statistics))
-        self.plan = Plan(self.spec, IMAGES)
+        state = initial_state(self.spec)
+        self.learning_rate, self.total = state.learning_rate, state.total
         self.networks = self.online, self.predictor, self.target = [plainly(network) for network in state.networks]
         self.trained = [*self.online.parameters(), *self.predictor.parameters()]
         self.momenta = [torch.zeros_like(w) for w in self.trained]
-        self.views = [view.to(state.dtype) for view in noise(batch * UPDATES)]
+        self.views = [view.to(parameter_dtype(precision)) for view in noise(batch * UPDATES)]
 
     @property
     def state(self) -> list[Tensor]:
@@ -148,9 +147,8 @@ class Reference:
             for total, gradient in zip(gradients, torch.autograd.grad(loss, self.trained), strict=True):
                 total.add_(gradient * self.statistics / self.batch)
         gradient = flat(gradients)
-        _lars(self.spec, self.plan.learning_rate(step), self.trained, gradients, self.momenta)
-        tau = self.plan.tau(step)
-        assert tau is not None
+        _lars(self.spec, self.learning_rate(step), self.trained, gradients, self.momenta)
+        tau = 1 - (1 - BYOL["tau_base"]) * (math.cos(math.pi * step / self.total) + 1) / 2
         with torch.no_grad():
             for xi, theta in zip(self.target.parameters(), self.online.parameters(), strict=True):
                 xi.mul_(tau).add_((1 - tau) * theta)
@@ -162,7 +160,7 @@ class Reference:
     def _distance(self, one: Tensor, other: Tensor) -> Tensor:
         """Return the distance between the prediction for one view and the other view's target projection."""
         with autocast_networks(self.spec.precision, CPU):
-            prediction, goal = self.predictor(self.online(one)[1]), self.target(other)[1].detach()
+            prediction, goal = self.predictor(self.online(one)[1]), self.target(other).detach()
         prediction, goal = prediction.to(one.dtype), goal.to(one.dtype)
         return (F.normalize(prediction) - F.normalize(goal)).square().sum(1).mean()
 
@@ -207,8 +205,7 @@ class Ours:
 
     def __init__(self, way: str, statistics: int, precision: Precision = "float64", batch: int = BATCH) -> None:
         spec, self.ranks = declared(statistics, precision, batch), Ranks.join(batch, statistics)
-        state = self._state = build_state(spec, CPU, self.ranks)
-        self._plan = Plan(spec, IMAGES)
+        state = self._state = initial_state(spec)
         if "recomputed" in way:
             enable_recomputation(state.networks)
         if "compiled" in way:  # the compiler traces the networks as for a GPU, but generates no kernels
@@ -217,14 +214,14 @@ class Ours:
             state.join_views()
         elif way == "kernels":
             compile_networks(state)
-        for weight in state.parameters():
+        for weight in state.trained_parameters():
             state.optimizer.state[weight]["momentum"] = torch.zeros_like(weight)
-        self._views = [view.to(state.dtype) for view in noise(batch * UPDATES)]
+        self._views = [view.to(parameter_dtype(precision)) for view in noise(batch * UPDATES)]
 
     @property
     def state(self) -> list[Tensor]:
         """All tensors that an update changes, in the same order as in `Reference`."""
-        networks, weights = self._state.networks, self._state.parameters()
+        networks, weights = self._state.networks, self._state.trained_parameters()
         momenta = [self._state.optimizer.state[weight]["momentum"] for weight in weights]
         return [*parameters_of(networks), *statistics_of(networks), *momenta]
 
@@ -232,8 +229,9 @@ class Ours:
         """Make an update."""
         places = torch.from_numpy(self.ranks.plan.positions(step, step + 1)).split(self.ranks.plan.microbatch)
         first, second = self._views
-        loss, _ = update(self._state, self._plan, step, [(first[here], second[here]) for here in places], self.ranks)
-        gradient = flat([weight.grad for weight in self._state.parameters() if weight.grad is not None])
+        self._state.step = step
+        loss, _ = train_step(self._state, [(first[here], second[here]) for here in places])
+        gradient = flat([weight.grad for weight in self._state.trained_parameters() if weight.grad is not None])
         return Result(self.ranks.average(loss), gradient, flat(statistics_of(self._state.networks)))
 
 

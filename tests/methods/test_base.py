@@ -1,0 +1,66 @@
+"""Check that a method can have its own parameters, state and number of views, with nothing but `train_step`."""
+
+from __future__ import annotations
+
+import pytest
+import torch
+from torch import Tensor, nn
+
+from harness.methods.base import Method, Outputs
+from harness.models.resnet import ResNet
+from harness.training.distributed import Ranks
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import BYOL, noise, pretrain
+
+pytestmark = pytest.mark.usefixtures("float64")
+
+
+class Centred(Method):
+    """Pulls three views towards a running centre, with a learned scale."""
+
+    views = 3
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.backbone = ResNet("resnet_tiny")
+        self.scale = nn.Parameter(torch.ones(self.backbone.features))
+        self.register_buffer("centre", torch.zeros(self.backbone.features))
+
+    def loss(self, *views: Tensor) -> tuple[Tensor, Outputs]:
+        features = torch.stack(self.run_network(self.backbone, *views))
+        self._mean = features.detach().mean((0, 1))
+        return (self.scale * features - self.centre).square().mean(), {}
+
+    def after_update(self, step: int, total: int) -> None:
+        self.centre.lerp_(self._mean, 1 - step / total)
+
+
+def start() -> TrainingState:
+    """Return the initial state of a training of four updates."""
+    torch.manual_seed(0)
+    return TrainingState(Centred(), pretrain(BYOL).optimizer, lambda _step: 0.1, 4, "float64", Ranks.join(4, 4))
+
+
+def train(state: TrainingState, until: int) -> dict[str, Tensor]:
+    """Execute updates on noise; return the method's parameters and buffers."""
+    while state.step < until:
+        train_step(state, [(*noise(4, state.step), noise(4, 100 + state.step)[0])])
+    return state.method.state_dict()
+
+
+def test_parameters_are_trained_and_state_is_resumed() -> None:
+    """Check that the method's own parameter and buffer change, and that a resumed training ends with the same ones."""
+    whole, interrupted, resumed = train(start(), 4), start(), start()
+    assert not torch.equal(whole["scale"], torch.ones(64))
+    assert whole["centre"].any()
+    train(interrupted, 2)
+    resumed.load_state_dict(interrupted.state_dict())
+    torch.testing.assert_close(train(resumed, 4), whole, rtol=0, atol=0)
+
+
+def test_three_views_in_one_batch() -> None:
+    """Check that any number of views can pass together, as they do in compiled networks, with the same result."""
+    joined = start()
+    joined.join_views()
+    torch.testing.assert_close(train(joined, 2), train(start(), 2), rtol=1e-10, atol=1e-12)

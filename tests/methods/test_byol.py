@@ -1,0 +1,127 @@
+"""Check the four kinds of target: which parameters are copied or updated, and where gradients flow."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+from unittest import mock
+
+import pytest
+import torch
+from torch import Tensor, nn
+
+from harness.methods.ablations import Ablation
+from harness.methods.byol import TargetNetwork
+from harness.models.heads import EncoderWithProjector
+from harness.models.norm import update_running_stats
+from tests.support.runs.small_pretrainings import BYOL, noise, pretrain
+
+
+@pytest.fixture
+def online() -> EncoderWithProjector:
+    """Return a small online network, identical in every test."""
+    torch.manual_seed(0)
+    return EncoderWithProjector(pretrain(BYOL).model)
+
+
+def with_target(target: str, **changes: Any) -> Ablation:
+    """Return BYOL with the given kind of target, and with the same initial weights in every test."""
+    torch.manual_seed(0)
+    return Ablation(pretrain({**BYOL, "target": target, "tau_base": 0.9 if target == "ema" else None, **changes}))
+
+
+def compared_tensors(method: Ablation) -> tuple[Tensor, ...]:
+    """Return the predictions p1, p2 and the target projections t1, t2 that the method's loss gets."""
+    with mock.patch.object(method, "compare") as compare:
+        method.loss(*noise(4))
+    return compare.call_args.args
+
+
+@torch.no_grad()
+def change_weights(network: nn.Module) -> None:
+    """Change all parameters, as an optimizer's update would."""
+    for p in network.parameters():
+        p.add_(torch.randn_like(p))
+
+
+def test_a_target_starts_as_a_separate_copy(online: EncoderWithProjector) -> None:
+    """Check that the target network starts as a copy that shares no tensors, and uses batch statistics."""
+    target, (view, _) = TargetNetwork(online), noise(4)
+    assert torch.equal(target(view), online(view)[1])
+    pointers = {t.data_ptr() for t in online.state_dict().values()}
+    assert pointers.isdisjoint(t.data_ptr() for t in target.state_dict().values())
+
+
+@pytest.mark.parametrize("target", ["ema", "constant", "stop_gradient"])
+def test_no_gradient_reaches_the_target(target: str) -> None:
+    """Check that no gradient reaches the target network, or flows through it to the online network."""
+    method = with_target(target)
+    assert [tensor.requires_grad for tensor in compared_tensors(method)] == [True, True, False, False]
+    assert not any(p.requires_grad for name, p in method.named_parameters() if name.startswith("target."))
+
+
+def test_online_target_keeps_its_gradient() -> None:
+    """Check that SimCLR's gradient flows through both the predictions and the targets of the loss."""
+    p1, p2, t1, t2 = compared_tensors(with_target("online", predictor=False))
+    assert t1 is p1
+    assert t2 is p2
+    assert t1.requires_grad
+
+
+def test_stop_gradient_equals_a_hard_copy() -> None:
+    """Check that copying the online network to the target after every update (tau = 0) equals a stop-gradient."""
+    hard, stopped = with_target("ema"), with_target("stop_gradient")
+    change_weights(hard.online)
+    stopped.online.load_state_dict(hard.online.state_dict())
+    hard.target.follow(hard.online, 0.0)
+    assert all(map(torch.equal, compared_tensors(hard), compared_tensors(stopped)))
+
+
+def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> None:
+    """Check that the target's parameters xi become tau xi + (1 - tau) theta, where theta are the online parameters."""
+    target = TargetNetwork(online)
+    change_weights(online)
+    xi, theta = (copy.deepcopy(list(network.parameters())) for network in (target, online))
+    target.follow(online, 0.9)
+    for now, was, then in zip(target.parameters(), xi, theta, strict=True):
+        torch.testing.assert_close(now, 0.9 * was + 0.1 * then)
+    assert all(map(torch.equal, online.parameters(), theta))
+    before = copy.deepcopy(list(target.parameters()))
+    target.follow(online, 1.0)
+    assert all(map(torch.equal, target.parameters(), before))
+
+
+def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
+    """Check that the target's running statistics come from its own forward passes, not from the online network."""
+    target, (view, _) = TargetNetwork(online), noise(4)
+    online(view)
+    update_running_stats([online])
+    before = copy.deepcopy(list(target.buffers()))
+    target.follow(online, 0.5)
+    assert all(map(torch.equal, target.buffers(), before))
+    target(view)
+    update_running_stats([target])
+    assert all(map(torch.equal, target.buffers(), online.buffers()))
+
+
+def test_constant_target_never_moves() -> None:
+    """Check that a constant target network (tau = 1 in Table 5a) keeps its initial weights."""
+    method = with_target("constant")
+    before = copy.deepcopy(method.target.state_dict())
+    change_weights(method.online)
+    method.after_update(0, 10)
+    torch.testing.assert_close(method.target.state_dict(), before, rtol=0, atol=0)
+
+
+def test_tau_can_be_constant() -> None:
+    """Check that tau stays constant in the RAFT paper's schedule."""
+    method = with_target("ema", tau_base=0.996, tau_schedule="constant")
+    for step in (0, 50, 99):
+        method.after_update(step, 100)
+        assert method.metrics()["tau"] == 0.996
+
+
+@pytest.mark.parametrize("target", ["stop_gradient", "online"])
+def test_no_second_network_is_stored_without_a_target(target: str) -> None:
+    """Check that no target network is stored if the online network's own projections are the targets of the loss."""
+    assert {name.partition(".")[0] for name in with_target(target).state_dict()} == {"online", "predictor"}
