@@ -61,13 +61,12 @@ def _check_server(uri: str) -> CheckResult:
     """Check the version of an MLflow server and the state of our experiment, with the client that also sends runs."""
     experiment = MlflowClient(uri).get_experiment_by_name(EXPERIMENT_NAME)
     answer = http_request(get_default_host_creds(uri), "/version", "GET")
-    our_version, server_version = (
-        importlib.metadata.version("mlflow"),
-        answer.text.strip() if answer.ok else "of unknown version",
-    )
-    summary = f"MLflow {server_version} at {mask_secrets(uri)}, {_describe_experiment(experiment and experiment.experiment_id)}"
+    our_version = importlib.metadata.version("mlflow")
+    server_version = answer.text.strip() if answer.ok else "of unknown version"
+    experiment_id = None if experiment is None else experiment.experiment_id
+    summary = f"MLflow {server_version} at {mask_secrets(uri)}, {_describe_experiment(experiment_id)}"
     if experiment is not None and experiment.lifecycle_stage == "deleted":
-        return _deleted_experiment_result(summary, experiment.experiment_id)
+        return _deleted_experiment_result(summary, experiment_id)
     if server_version.split(".")[:2] != our_version.split(".")[:2]:
         return warn_result("mlflow", f"{summary}; ours is {our_version}", f"install MLflow {our_version} there")
     return ok_result("mlflow", summary)

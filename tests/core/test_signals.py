@@ -23,8 +23,8 @@ def begun(work: str, patience_seconds: float = 600.0, echo_seconds: float = 0.5)
     program = f"""
 import hashlib, time
 from harness.core import signals
-stop_signals.GRACE_SECONDS, stop_signals.DUPLICATE_SIGNAL_SECONDS = {patience_seconds}, {echo_seconds}
-with stop_signals.StopSignal() as held:
+signals.GRACE_SECONDS, signals.DUPLICATE_SIGNAL_SECONDS = {patience_seconds}, {echo_seconds}
+with signals.StopSignal() as held:
     print("working", flush=True)
     {work}
 print("ended by itself", flush=True)
