@@ -242,7 +242,8 @@ def _speed_lines(plan: Plan) -> list[str]:
     if saved := [run.cost.saved_hours for run in plan.missing if run.cost.saved_hours]:
         lines.append(
             f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours "
-            f"in {pluralize(len(saved), 'small run')}, assuming that an update takes at least {1000 * MIN_UPDATE_S:g} ms"
+            f"in {pluralize(len(saved), 'small run')}, "
+            f"assuming that an update takes at least {1000 * MIN_UPDATE_S:g} ms"
         )
     return lines
 
@@ -317,8 +318,8 @@ def _totals_line(plan: Plan) -> str:
     return (
         f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
         f"({plan.runs_saved_by_sharing} saved by sharing); "
-        f"{_count_finished(plan.runs)} finished, {len(plan.missing)} to run: {_format_hours(total_device_hours(plan.missing))} "
-        f"{plan.speeds.machine.device} hours{_speed_basis(plan)}"
+        f"{_count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
+        f"{_format_hours(total_device_hours(plan.missing))} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
     )
 
 

@@ -83,6 +83,5 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
     card = render_results_card((layouts[table] for table in selection.tables), profile, current_commit(), licence)
     write_atomically(out / "README.md", card.encode())
-    print_line(
-        f"{display_path(out)}: before you publish it, check the names of machines and the error messages in results.json.gz"
-    )
+    advice = "before you publish it, check the names of machines and the error messages in results.json.gz"
+    print_line(f"{display_path(out)}: {advice}")

@@ -50,7 +50,7 @@ def test_a_missing_compiler() -> None:
 @pytest.mark.slow
 def test_a_kernel_is_compiled(tmp_path: Path) -> None:
     """Check that `find_compile_error` really compiles a kernel: without a compiler, it must report a problem."""
-    code = "import torch; from harness.core.devices import find_compile_error; print(find_compile_error(torch.device('cpu')))"
+    code = "import torch; from harness.core import devices; print(devices.find_compile_error(torch.device('cpu')))"
     environment = {**os.environ, "CXX": str(tmp_path / "none"), "TORCHINDUCTOR_CACHE_DIR": str(tmp_path / "cache")}
     told = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
     assert "ompiler" in told.stdout

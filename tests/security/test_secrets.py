@@ -88,7 +88,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
-    for verb in ("sync", "export_results", "gc"):  # planning every table takes seconds
+    for verb in ("sync", "export_results"):  # planning every table takes seconds
         monkeypatch.setattr(f"harness.commands.{verb}.plan_all_tables", lambda _site: [])
     facts = {"commit": "c", "environment": {}, "started_unix_s": time.time()}
     record = Record(key=KEY, kind="pretrain", state="running", spec={}, **facts)
