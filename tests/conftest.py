@@ -36,7 +36,7 @@ from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import SQLITE_PREFIX
-from tests.support import copy_declarations, python_path
+from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
 if not torch.cuda.is_available():  # tests.support.accelerator pretends to be a GPU
@@ -256,3 +256,19 @@ def tiny() -> tuple[PretrainSpec, LinearSpec]:
     shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
     subject = replace(member.subject, schedule=replace(member.subject.schedule, **shape))
     return subject, replace(member.evaluation, subject=run_key(subject), epochs=1, batch=64)
+
+
+@pytest.fixture
+def edit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str, str], None]:
+    """Copy experiments/ into the test's folder and return `edit(file, old, new)`, which changes a file of the copy."""
+    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+
+    def change(file: str, old: str, new: str) -> None:
+        path = tmp_path / "experiments" / file
+        text = path.read_text(encoding="utf-8")
+        assert text.count(old) == 1, f"{file} contains {old!r} {text.count(old)} times"
+        path.write_text(text.replace(old, new), encoding="utf-8")
+
+    return change

@@ -1,32 +1,13 @@
-"""Define fixtures that change a copy of the files in experiments/."""
+"""Define a fixture that changes a table in a copy of experiments/."""
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from tests.support import CHECKOUT
-
 Edit = Callable[[str, str, str], None]
-
-
-@pytest.fixture
-def edit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Edit:
-    """Copy experiments/ into the test's folder and return `edit(file, old, new)`, which changes a file of the copy."""
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-
-    def change(file: str, old: str, new: str) -> None:
-        path = tmp_path / "experiments" / file
-        text = path.read_text(encoding="utf-8")
-        assert text.count(old) == 1, f"{file} contains {old!r} {text.count(old)} times"
-        path.write_text(text.replace(old, new), encoding="utf-8")
-
-    return change
 
 
 @pytest.fixture

@@ -1,0 +1,151 @@
+"""Test how profiles convert the paper's settings to their own scale."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import expand_table
+from harness.config.experiment_files import profile_names
+from harness.config.profile import read_profile
+from harness.core.errors import ConfigError
+from tests.support import CHECKOUT
+from tests.support.pretrainings_by_cell import pretrainings_by_cell
+
+Edit = Callable[[str, str, str], None]
+Write = Callable[[str], None]
+RECIPES = sorted(path.stem for path in (CHECKOUT / "experiments" / "recipes").glob("*.yaml"))
+
+
+def test_the_imagenette_profile_has_the_settings_of_the_release(table: Write) -> None:
+    """Check that profile imagenette has the settings of DeepMind's small example, whose README reports 92.3 top-1."""
+    table("  - {id: only, recipe: byol_r50_1000ep}\n")
+    run = pretrainings_by_cell(expand_table("5b", "imagenette", 1))["only"]
+    assert (run.data.dataset, run.data.image_size, run.data.split) == ("imagenette", 128, "train+valid")
+    assert (run.model.encoder, run.model.projector) == ("resnet18", (4096, 256))
+    assert (run.schedule.epochs, run.schedule.update_batch, run.schedule.statistics_batch) == (1000, 256, 256)
+    assert (run.optimizer.base_lr, run.optimizer.weight_decay) == (2.0, 1e-6)
+    assert run.objective.tau_base == 0.996
+
+
+def test_a_profile_extends_another() -> None:
+    """Check that `cpu-evening` has its own values first, then those of `gpu-day`, then those of `cifar10`."""
+    runs = {
+        name: pretrainings_by_cell(expand_table("5b", name, 1, "byol"))["byol"]
+        for name in ("cpu-evening", "gpu-day", "cifar10")
+    }
+    small, usual, large = runs.values()
+    assert [run.model.encoder for run in runs.values()] == ["resnet_tiny", "resnet18_cifar", "resnet18"]
+    assert [run.data.image_size for run in runs.values()] == [32, 32, 96]
+    assert small.optimizer == usual.optimizer == large.optimizer
+    raft = [pretrainings_by_cell(expand_table("raft1", name, 1, "byol"))["byol"] for name in ("gpu-day", "cifar10")]
+    assert [run.schedule.epochs for run in raft] == [150, 300], "its own general rules precede special ones of its base"
+
+
+def test_conversions_of_the_laptop_profile() -> None:
+    """Check the values that the laptop profile computes from the paper's values, for every kind of conversion."""
+    byol = pretrainings_by_cell(expand_table("5b", "laptop", 1, "byol"))["byol"]
+    assert (byol.data.dataset, byol.data.image_size, byol.model.encoder) == ("digits", 16, "resnet_tiny")
+    assert byol.data.views.second.crop_area == (0.4, 1.0)
+    assert byol.model.projector == byol.model.predictor == (256, 16)
+    assert byol.schedule.update_batch == byol.schedule.statistics_batch == 128
+    assert (byol.schedule.epochs, byol.schedule.warmup_epochs) == (40, 2)
+    assert (byol.optimizer.base_lr, byol.optimizer.weight_decay) == (1.0, 1e-4)
+    assert byol.objective.tau_base == 0.95
+    assert byol.data.stand_in
+    assert byol.optimizer.momentum == 0.9, "a setting without a conversion keeps the paper's value"
+
+
+def test_conversions_preserve_the_ratio_to_the_recipe(table: Write) -> None:
+    """Check that a cell that halves its recipe's learning rate also halves the learning rate that a profile sets."""
+    table(
+        "  - {id: lr, set: {optimizer.base_lr: 0.15}}\n"
+        "  - {id: wd, set: {optimizer.weight_decay: 0}}\n"
+        "  - {id: tau, set: {objective.tau_base: 0.999}}\n"
+        "  - {id: batch, set: {schedule.update_batch: 4096, schedule.statistics_batch: 256}}\n"
+        "  - {id: smallest, set: {schedule.statistics_batch: 64}}\n"
+        "  - {id: heads, set: {model.projector: [2048, 64], model.predictor: [64]}}\n"
+    )
+    cells = pretrainings_by_cell(expand_table("5b", "laptop"))
+    assert cells["lr"].optimizer.base_lr == 0.5
+    assert cells["wd"].optimizer.weight_decay == 0.0
+    assert cells["tau"].objective.tau_base == 0.995
+    assert (cells["batch"].schedule.update_batch, cells["batch"].schedule.statistics_batch) == (128, 8)
+    assert cells["smallest"].schedule.statistics_batch == 4, "the value is at least `floor`"
+    assert cells["heads"].model.projector == (128, 8)
+    assert cells["heads"].model.predictor == (8,)
+
+
+def test_a_value_of_0_stays_0(table: Write) -> None:
+    """Check that a profile keeps a recipe's weight decay of 0.
+
+    If a cell replaces a recipe's 0 by another weight decay, an error is raised, because their ratio is undefined.
+    """
+    table("  - {id: raft, recipe: raft_r18_300ep, set: {}}\n")
+    assert pretrainings_by_cell(expand_table("5b", "laptop"))["raft"].optimizer.weight_decay == 0.0
+    table("  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.weight_decay: 1.0e-6}}\n")
+    with pytest.raises(ConfigError, match=r"laptop.yaml:\d+: .*relative requires a recipe value that is not 0.0"):
+        expand_table("5b", "laptop")
+
+
+def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
+    """Check that a profile's rules for a single recipe take precedence over its rules for all recipes."""
+    table("  - {id: byol, set: {}}\n  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.base_lr: 6.0e-4}}\n")
+    cells = pretrainings_by_cell(expand_table("5b", "laptop"))
+    assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-3)
+    assert (cells["raft"].schedule.update_batch, cells["raft"].schedule.epochs) == (64, 40)
+    assert cells["raft"].model.projector == (128, 32)
+    assert expand_table("raft1", "laptop", 1, "byol").members[0].evaluation.learning_rates == (5e-3,)
+    assert expand_table("5b", "laptop", 1, "byol").members[0].evaluation.learning_rates == (0.4, 0.3, 0.2, 0.1, 0.05)
+
+
+def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> None:
+    """Check that a rule in a profile applies only to cells that meet every part of the rule's condition `when`."""
+    table(
+        "  - {id: mlp, set: {}}\n"
+        "  - {id: linear, set: {model.predictor: [256]}}\n"
+        "  - {id: longer, set: {model.predictor: [256], schedule.epochs: 1000}}\n"
+    )
+    shorter = "{factor: 0.5, floor: 0, when: {model.predictor: [256], schedule.epochs: 300}}"
+    edit("profiles/laptop.yaml", "{table: {10: 2, 0: 0}}", shorter)
+    cells = pretrainings_by_cell(expand_table("5b", "laptop"))
+    assert {name: cell.schedule.warmup_epochs for name, cell in cells.items()} == {"mlp": 10, "linear": 5, "longer": 10}
+
+
+def test_the_general_conversion_applies_if_the_recipe_s_own_does_not(tuned_profile: str) -> None:
+    """Check that a profile's rule for all recipes applies if the condition of its rule for one recipe is not met."""
+    cells = pretrainings_by_cell(expand_table("raft1", tuned_profile))
+    assert {cells[name].objective.tau_base for name in ("byol_np", "raft_np", "byol_prime_np")} == {0.5}
+    assert {cells[name].objective.tau_base for name in ("byol", "raft", "byol_lp")} == {0.98}
+
+
+@pytest.mark.parametrize("profile", profile_names())
+def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
+    """Check that all cells of a recipe get the same conversions, so that the rows of a table can be compared."""
+    parsed, _ = read_profile(profile)
+    assert not [key for maps in (parsed.section("pretrain"), *parsed.own.values()) for key in maps if maps[key].when]
+
+
+@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:
+    """Check that every profile can convert every recipe, including recipes that no table uses yet."""
+    table(f"  - {{id: only, recipe: {recipe}, set: {{}}}}\n")
+    assert pretrainings_by_cell(expand_table("5b", profile))["only"].optimizer.base_lr > 0
+
+
+def test_null_values_are_not_converted(table: Write) -> None:
+    """Check that profiles leave settings that are null unchanged, such as tau without a moving-average target."""
+    table("  - {id: only, set: {objective.target: online, objective.tau_base: null}}\n")
+    assert pretrainings_by_cell(expand_table("5b", "laptop"))["only"].objective.tau_base is None
+
+
+@pytest.mark.parametrize(
+    ("table", "profile", "cells"), [("5b", "imagenet", 8), ("5b", "cifar10", 0), ("raft1", "cifar10", 14)]
+)
+def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
+    """Check that a cell counts as being at the paper's scale only if the profile changes none of its settings."""
+    members = expand_table(table, profile).members
+    assert len({m.cell for m in members if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells

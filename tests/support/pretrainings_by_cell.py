@@ -1,0 +1,11 @@
+"""Look up the pretrainings of a table by the ids of their cells."""
+
+from __future__ import annotations
+
+from harness.config.expanded_table import ExpandedTable
+from harness.specs.pretraining import PretrainSpec
+
+
+def pretrainings_by_cell(expansion: ExpandedTable) -> dict[str, PretrainSpec]:
+    """Return the pretraining with seed 0 of each cell that has one."""
+    return {m.cell: m.subject for m in expansion.members if m.seed == 0 and isinstance(m.subject, PretrainSpec)}
