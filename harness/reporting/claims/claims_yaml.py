@@ -6,8 +6,7 @@ import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from harness.config.table_file import document_to_dataclass
-from harness.config.yaml_document import YamlDocument, read_yaml
+from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from harness.config.table_file import document_to_dataclass, table_sort_key
-from harness.config.yaml_document import YamlDocument, read_yaml
+from harness.config.table_file import table_sort_key
+from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout

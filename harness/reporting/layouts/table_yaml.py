@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import fields, is_dataclass, replace
 from typing import Any, get_type_hints
 
-from harness.config.table_file import document_to_dataclass, table_sort_key
-from harness.config.yaml_document import YamlDocument, read_yaml
+from harness.config.table_file import table_sort_key
+from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
