@@ -47,7 +47,7 @@ from harness.training.compilation import compile_networks
 from harness.training.gradient_exchange import _Exchange
 from harness.training.precision import prepare_device
 from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, pretrain
+from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, pretrain_spec
 
 if TYPE_CHECKING:
     from harness.planning.machines import Machine
@@ -70,7 +70,7 @@ Turn = Callable[[], float]  # a function that executes an update several times a
 
 def declared(encoder: str, size: int, heads: tuple[int, int], batch: int, precision: Precision) -> PretrainSpec:
     """Return the settings of BYOL's recipe with the given networks, image size, batch size and precision."""
-    spec = pretrain(BYOL, update=batch, statistics=batch, precision=precision)
+    spec = pretrain_spec(BYOL, update=batch, statistics=batch, precision=precision)
     model = replace(spec.model, encoder=encoder, projector=heads, predictor=heads)
     return replace(spec, model=model, data=replace(spec.data, image_size=size))
 

@@ -32,7 +32,7 @@ from tests.support import python_path
 from tests.support.checkout import Checkout
 from tests.support.planted_faults import assert_rehearsal_finds
 from tests.support.processes import Child
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
 from tests.support.yaml_files import edit_yaml
 
@@ -279,7 +279,7 @@ def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path
         shutil.copy(spec, home / "runs" / spec.parent.name)
     for key in sorted(done, key=lambda key: done[key].kind != "pretrain"):  # evaluations need their encoders
         if done[key].environment["world"] == 2:
-            on_two_ranks(rank_main, key, place)
+            run_on_two_ranks(rank_main, key, place)
         else:
             execute_run(key, place)
     undisturbed = RunsFolder(home / "runs")

@@ -30,8 +30,8 @@ from harness.specs.depth import DepthSpec
 from harness.specs.evaluation_data import DenseData
 from harness.training import loop
 from harness.training.distributed import Ranks
-from tests.support.runs.recorded_run import run
-from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
+from tests.support.runs.recorded_run import run_and_record
+from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
 CPU = torch.device("cpu")
 STAND_IN = "nyu-depth-stand-in"
@@ -147,7 +147,7 @@ def test_it_learns(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
     the colour augmentation.
     """
     task = begun(replace(spec, steps=100, brightness=0.02, saturation=(0.8, 1.2)), nyu)
-    run(task, tmp_path)
+    run_and_record(task, tmp_path)
     found = task.score(Seal(tmp_path)).results
     task.close()
     truth = centres(nyu, spec, "test")
@@ -163,7 +163,7 @@ def test_the_score_of_the_test_split(nyu: Dataset, task: DepthTraining, tmp_path
 
     Although there is only one network to choose from, the choice is recorded before the test split is opened.
     """
-    run(task, tmp_path)
+    run_and_record(task, tmp_path)
     scores = task.score(Seal(tmp_path))
     file, network = Beton(nyu.beton_path("test")), task.network.eval()
     scenes = DenseLoader(nyu, "test", 1)
@@ -198,7 +198,7 @@ def test_training_uses_only_its_split(nyu: Dataset, spec: DepthSpec) -> None:
 
 def test_a_resumed_training_gives_the_same_results(spec: DepthSpec, nyu: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
-    resumes(lambda: begun(spec, nyu), on_the_test, tmp_path, (1, 4))
+    assert_resumes_exactly(lambda: begun(spec, nyu), on_the_test, tmp_path, (1, 4))
 
 
 def on_the_test(task: DepthTraining, folder: Path) -> dict[str, float]:
@@ -231,11 +231,11 @@ def shared(spec: DepthSpec, nyu: Dataset, folder: Path) -> dict[str, Any]:
     def gaps(batch: DepthBatch) -> None:
         batch.depths[batch.numbers % 3 == 0] = 0  # the two ranks get different numbers of measured depths
 
-    return updated(begun(spec, nyu), lambda task: on_the_test(task, folder), gaps)
+    return results_after_two_updates(begun(spec, nyu), lambda task: on_the_test(task, folder), gaps)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and test scores as one rank."""
-    same_on_two_ranks(shared, tmp_path, spec, nyu)
+    assert_same_on_two_ranks(shared, tmp_path, spec, nyu)

@@ -31,7 +31,7 @@ from harness.specs.detection import DetectionSpec
 from harness.specs.evaluation_data import DenseData
 from harness.training import loop
 from harness.training.distributed import Ranks
-from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
+from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
 CPU = torch.device("cpu")
 NAME = "voc2007-boxes-stand-in"
@@ -180,7 +180,7 @@ def test_the_draws_do_not_depend_on_the_batch_size(spec: DetectionSpec, scenes: 
 
 def test_a_resumed_training_gives_the_same_results(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
-    resumes(lambda: begun(spec, scenes), lambda *_: None, tmp_path, (1, 3))
+    assert_resumes_exactly(lambda: begun(spec, scenes), lambda *_: None, tmp_path, (1, 3))
 
 
 def test_a_frozen_representation(spec: DetectionSpec, scenes: Dataset) -> None:
@@ -284,7 +284,7 @@ def shared(spec: DetectionSpec, scenes: Dataset, _folder: Path) -> dict[str, Any
     task = begun(spec, scenes)
     task.network.regions.score_thresh = 0.0  # keep all detections, because an untrained network gives low scores
     task.network.proposals._post_nms_top_n["testing"] = 20  # few proposals, to keep the test fast
-    found = updated(task, DetectionTraining._tested)
+    found = results_after_two_updates(task, DetectionTraining._tested)
     assert found["numbers"]["ap50"] > 0
     return found
 
@@ -293,4 +293,4 @@ def shared(spec: DetectionSpec, scenes: Dataset, _folder: Path) -> dict[str, Any
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and test scores as one rank."""
-    same_on_two_ranks(shared, tmp_path, replace(spec, batch=4, warmup_steps=0), scenes, exact=1e-6)
+    assert_same_on_two_ranks(shared, tmp_path, replace(spec, batch=4, warmup_steps=0), scenes, exact=1e-6)

@@ -26,7 +26,7 @@ from harness.evaluation.feature_cache import FeatureCache, NonFiniteFeaturesErro
 from harness.models.resnet import ResNet
 from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks
-from tests.support.ranks import quick_start
+from tests.support.ranks import preloaded_process_context
 
 CPU = torch.device("cpu")
 pytestmark = pytest.mark.timeout(120)
@@ -200,7 +200,7 @@ def _keep_in_a_process(folder: Path, data: Path, start: Any) -> None:
 @pytest.mark.slow
 def test_two_processes_write_one_complete_file(data: Path, digits: Dataset, tmp_path: Path) -> None:
     """Check that two processes that compute the same features at the same time leave one complete file."""
-    context = quick_start()
+    context = preloaded_process_context()
     start = context.Barrier(2, timeout=60)
     both = [context.Process(target=_keep_in_a_process, args=(tmp_path, data, start)) for _ in range(2)]
     for each in both:

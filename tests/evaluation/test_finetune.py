@@ -35,8 +35,8 @@ from harness.specs.datasets import DATASETS
 from harness.specs.finetune import FinetuneSpec
 from harness.training import loop
 from harness.training.distributed import Ranks
-from tests.support.runs.recorded_run import run
-from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
+from tests.support.runs.recorded_run import run_and_record
+from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
 CPU = torch.device("cpu")
 
@@ -174,7 +174,7 @@ def held_out_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
 def test_held_out_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, tmp_path: Path) -> None:
     """Check the mean per-class accuracy on held-out images, which selects the best network for some datasets."""
     task = begun(transfer(spec, "pets-stand-in"), pets)
-    run(task, tmp_path)
+    run_and_record(task, tmp_path)
     labels = Beton(pets.beton_path("valid")).labels[pets.positions("valid")]
     expected = 100 * balanced_accuracy_score(labels, held_out_logits(task, pets).argmax(1))
     assert task.results() == {"finetune.valid.mean_per_class": pytest.approx(expected)}
@@ -184,7 +184,7 @@ def test_held_out_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, tmp
 def test_held_out_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
     """Check the held-out 11-point average precision of VOC 2007 against scikit-learn's precisions."""
     task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
-    told = run(task, tmp_path)
+    told = run_and_record(task, tmp_path)
     losses = [told.reports[step]["finetune.loss"] for step in range(1, 21)]
     assert np.mean(losses[10:]) < np.mean(losses[:5]), "the loss must fall"
     file, logits = Beton(voc.beton_path("valid")), held_out_logits(task, voc).double()
@@ -210,12 +210,12 @@ def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dat
 
 def test_a_resumed_fine_tuning_gives_the_same_results(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that a fine-tuning resumed after any update ends bitwise equal to an undisturbed training."""
-    resumes(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))
+    assert_resumes_exactly(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))
 
 
 def test_the_held_out_accuracy(task: Finetuning, digits: Dataset, tmp_path: Path) -> None:
     """Check that the saved network has the reported accuracy on the 200 held-out digits."""
-    run(task, tmp_path)
+    run_and_record(task, tmp_path)
     results = task.results()
     task.save_network(tmp_path / "network.safetensors")
     again = begun(task.spec, digits)
@@ -240,12 +240,12 @@ def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Da
     """Check that a training near chance level is ended after half of its updates, but only if its spec says so."""
     useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
     with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on held-out images, where chance is 10.0"):
-        run(begun(useless, digits), tmp_path / "useless")
+        run_and_record(begun(useless, digits), tmp_path / "useless")
     never_requested = begun(replace(useless, hopeless_points=None), digits)
-    run(never_requested, tmp_path / "unasked")
+    run_and_record(never_requested, tmp_path / "unasked")
     assert never_requested.results()[selection_metric(spec)] < 40
     plain, watched = begun(spec, digits), begun(replace(spec, hopeless_points=0.0), digits)
-    assert run(plain, tmp_path / "plain").reports == run(watched, tmp_path / "watched").reports
+    assert run_and_record(plain, tmp_path / "plain").reports == run_and_record(watched, tmp_path / "watched").reports
 
 
 def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
@@ -335,14 +335,14 @@ def test_a_list_with_all_held_out_images_is_refused(
 
 def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]:
     """Return the state after two updates on this rank."""
-    return updated(begun(spec, digits), Finetuning.results)
+    return results_after_two_updates(begun(spec, digits), Finetuning.results)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneSpec, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and held-out scores as one rank."""
-    same_on_two_ranks(shared, tmp_path, spec, digits)
+    assert_same_on_two_ranks(shared, tmp_path, spec, digits)
 
 
 def test_changed_labels_are_noticed(voc: Dataset, tmp_path: Path) -> None:

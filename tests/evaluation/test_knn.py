@@ -22,7 +22,7 @@ from harness.specs.knn import KnnSpec
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
 from tests.support.centre_features import reference_features
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 NEIGHBOURS, TEMPERATURE = (200, 5, 2000), 0.07  # 2000 is more than the 1097 training images
 
@@ -104,7 +104,7 @@ def rank_main(_rank: int, digits: Dataset, folder: Path) -> EvaluationResult:
 @pytest.mark.slow
 def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
     """Check that two ranks, each of which computes half of the features, find the same scores as one."""
-    first, second = on_two_ranks(rank_main, digits, tmp_path / "two")
+    first, second = run_on_two_ranks(rank_main, digits, tmp_path / "two")
     alone = scored(digits, tmp_path / "one")
     assert first == second
     assert first.results == pytest.approx(alone.results)

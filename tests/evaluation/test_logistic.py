@@ -30,8 +30,8 @@ from harness.models.resnet import ResNet
 from harness.specs.logistic import RegularisationRange
 from harness.training import loop
 from harness.training.distributed import Ranks
-from tests.support.ranks import on_two_ranks
-from tests.support.runs.logistic_evaluations import Told, encoder, evaluation
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.logistic_evaluations import StoppingObserver, logistic_evaluation, untrained_encoder
 from tests.support.sklearn_solver import fit_path_sklearn
 
 pytestmark = pytest.mark.timeout(120)
@@ -39,7 +39,7 @@ pytestmark = pytest.mark.timeout(120)
 
 def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
     """Return the features of all three splits."""
-    store = FeatureCache(folder, encoder(), dataset, 16, Ranks.split(1), pytest.fail)
+    store = FeatureCache(folder, untrained_encoder(), dataset, 16, Ranks.split(1), pytest.fail)
     for split in ("train", "valid", "test"):
         store.prepare(split)
     return {split: store.read(split) for split in ("train", "valid", "test")}
@@ -63,8 +63,8 @@ def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path
     held_out = [100 * fitted(strength, "train").score(*arrays["valid"]) for strength in strengths]
     best = max(range(4), key=lambda i: (held_out[i], -i))
     expected = 100 * fitted(strengths[best], "train", "valid").score(*arrays["test"])
-    told = Told()
-    scores = evaluation(digits, tmp_path, solver, told).score(Seal(tmp_path))
+    told = StoppingObserver()
+    scores = logistic_evaluation(digits, tmp_path, solver, told).score(Seal(tmp_path))
     assert scores.selection["candidates"] == [f"lambda={strength:g}" for strength in strengths]
     assert scores.selection["scores"] == pytest.approx(held_out, abs=0.5)  # rounding may change 1 of 200 predictions
     assert scores.selection["chosen"] == f"lambda={strengths[best]:g}"
@@ -102,7 +102,7 @@ def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -
     strengths = [1e-2, 1e0, 1e2, 1e4]
     held_out = [map11(strength, "valid", "train") for strength in strengths]
     best = max(range(4), key=lambda i: (held_out[i], -i))
-    scores = evaluation(voc, tmp_path).score(Seal(tmp_path))
+    scores = logistic_evaluation(voc, tmp_path).score(Seal(tmp_path))
     assert scores.selection["metric"] == "transfer.valid.map11"
     assert scores.selection["scores"] == pytest.approx(held_out, rel=1e-3)
     assert scores.results == {"transfer.map11": pytest.approx(map11(strengths[best], "test", "train", "valid"), 1e-3)}
@@ -129,7 +129,7 @@ def test_the_test_split_is_opened_only_after_the_choice(
             super().__init__(beton, *rest)
 
     monkeypatch.setattr(features_room, "Loader", Spy)
-    evaluation(digits, tmp_path).score(Seal(tmp_path))
+    logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
     assert opened == [("train.beton", False), ("train.beton", False), ("test.beton", True)]
 
 
@@ -147,8 +147,8 @@ def with_weights(*weights: float) -> Solver:
 
 def test_the_weakest_of_equal_strengths_is_chosen(digits: Dataset, tmp_path: Path) -> None:
     """Check that the weakest of equally good regularisations is chosen, and fits that did not converge are reported."""
-    told = Told()
-    scores = evaluation(digits, tmp_path, with_weights(1.0, 2.0, 2.0, 1.0), told).score(Seal(tmp_path))
+    told = StoppingObserver()
+    scores = logistic_evaluation(digits, tmp_path, with_weights(1.0, 2.0, 2.0, 1.0), told).score(Seal(tmp_path))
     assert len(set(scores.selection["scores"])) == 1  # type: ignore[arg-type]  # `scores` is always a list
     assert scores.selection["chosen"] == "lambda=0.01"
     (note,) = told.notes
@@ -158,17 +158,17 @@ def test_the_weakest_of_equal_strengths_is_chosen(digits: Dataset, tmp_path: Pat
 def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: Path) -> None:
     """Check that a fit without finite weights is not chosen; if no fit has finite weights, the evaluation diverges."""
     nan = float("nan")
-    scores = evaluation(digits, tmp_path, with_weights(nan, 1.0, nan, 1.0)).score(Seal(tmp_path))
+    scores = logistic_evaluation(digits, tmp_path, with_weights(nan, 1.0, nan, 1.0)).score(Seal(tmp_path))
     assert scores.selection["chosen"] == "lambda=1"
     assert json.loads((tmp_path / "selection.json").read_text())["scores"][0] is None
     with pytest.raises(loop.Diverged, match=r"none of the \d+ fits has finite weights"):
-        evaluation(digits, tmp_path / "all", with_weights(nan, nan, nan, nan)).score(Seal(tmp_path / "all"))
+        logistic_evaluation(digits, tmp_path / "all", with_weights(nan, nan, nan, nan)).score(Seal(tmp_path / "all"))
     assert Seal(tmp_path / "all").read_choice() is None
 
 
 def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> EvaluationResult:
     """Return the scores of an evaluation with the given encoder."""
-    return evaluation(dataset, folder, solver, net=net).score(Seal(folder))
+    return logistic_evaluation(dataset, folder, solver, net=net).score(Seal(folder))
 
 
 @pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
@@ -176,7 +176,7 @@ def test_constant_features_give_the_accuracy_of_the_most_frequent_class(
     solver: Solver, digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that an encoder with constant features gets the accuracy of always predicting the most frequent class."""
-    collapsed = encoder()
+    collapsed = untrained_encoder()
     for parameter in collapsed.parameters():
         parameter.data.zero_()
     labels = torch.cat([each.labels for each in (features_of(digits, tmp_path / "x")[s] for s in ("train", "valid"))])
@@ -189,7 +189,7 @@ def test_constant_features_give_the_accuracy_of_the_most_frequent_class(
 
 def test_features_that_are_not_finite_end_the_evaluation(digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation fails if features are NaN, before it selects a classifier or reads the test split."""
-    broken = encoder()
+    broken = untrained_encoder()
     broken.conv1.weight.data.fill_(torch.nan)
     with pytest.raises(NonFiniteFeaturesError, match="features that are not finite"):
         scored(broken, digits, tmp_path, fit_regularisation_path)
@@ -221,8 +221,8 @@ def test_a_class_without_held_out_images_is_left_out(
     flowers: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a class without held-out images is noted, and does not count in the mean per-class accuracy."""
-    told = Told()
-    scores = evaluation(without(flowers, "valid", 2, monkeypatch), tmp_path, told=told).score(Seal(tmp_path))
+    told = StoppingObserver()
+    scores = logistic_evaluation(without(flowers, "valid", 2, monkeypatch), tmp_path, told=told).score(Seal(tmp_path))
     assert told.notes == ["valid has no image of 1 of the 5 classes; mean_per_class averages over the others"]
     assert scores.selection["metric"] == "transfer.valid.mean_per_class"
 
@@ -232,7 +232,7 @@ def test_a_class_without_training_images_is_refused(
 ) -> None:
     """Check that a class without training images is refused before any feature is computed."""
     with pytest.raises(DataError, match=r"train has no image of 1 of the 10 classes \(3\)"):
-        evaluation(without(digits, "train", 3, monkeypatch), tmp_path)
+        logistic_evaluation(without(digits, "train", 3, monkeypatch), tmp_path)
     assert not (tmp_path / "features").exists()
 
 
@@ -240,14 +240,16 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
     """Return the results of one of two ranks, for a working encoder and for a diverged one."""
     seen: dict[str, Any] = {}
     for name, weight in (("whole", None), ("broken", torch.nan)):
-        net = encoder()
+        net = untrained_encoder()
         if weight is not None:
             net.conv1.weight.data.fill_(weight)
         passed: list[int] = []
         net.register_forward_hook(lambda _module, _given, out, passed=passed: passed.append(len(out)))
-        told, here = Told(), folder / name
+        told, here = StoppingObserver(), folder / name
         try:
-            seen[name] = evaluation(digits, here, fit_regularisation_path, told, net=net).score(Seal(here)).results
+            seen[name] = (
+                logistic_evaluation(digits, here, fit_regularisation_path, told, net=net).score(Seal(here)).results
+            )
         except loop.Diverged as end:
             seen[name] = str(end)
         seen[f"{name} images"] = sum(passed)
@@ -258,8 +260,8 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
 @pytest.mark.slow
 def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
     """Check that two ranks share the images and find the same result as one rank."""
-    first, second = on_two_ranks(rank_main, tmp_path, digits)
-    alone = evaluation(digits, tmp_path / "alone", fit_regularisation_path).score(Seal(tmp_path / "alone"))
+    first, second = run_on_two_ranks(rank_main, tmp_path, digits)
+    alone = logistic_evaluation(digits, tmp_path / "alone", fit_regularisation_path).score(Seal(tmp_path / "alone"))
     assert first["whole"] == second["whole"]
     assert first["whole"] == pytest.approx(alone.results, abs=0.21)  # rounding may change 1 of 500 predictions
     assert first["broken"] == second["broken"]

@@ -14,7 +14,7 @@ from harness.evaluation.seal import Seal, SealError
 from harness.evaluation.selection import EvaluationResult
 from harness.specs.logistic import RegularisationRange
 from harness.training import loop
-from tests.support.runs.logistic_evaluations import Counted, Told, evaluation
+from tests.support.runs.logistic_evaluations import CountingSolver, StoppingObserver, logistic_evaluation
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -50,7 +50,7 @@ def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
 def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> EvaluationResult:
     """Return the scores of an undisturbed evaluation."""
     folder = tmp_path_factory.mktemp("whole")
-    return evaluation(digits, folder).score(Seal(folder))
+    return logistic_evaluation(digits, folder).score(Seal(folder))
 
 
 @pytest.mark.slow
@@ -66,15 +66,15 @@ def test_a_killed_evaluation_gives_the_same_results(
     place: str, whole: EvaluationResult, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a killed and resumed evaluation has the same results, and keeps a regularisation once recorded."""
-    seal, told, solver = Seal(tmp_path / "cut"), Told(), Counted()
+    seal, told, solver = Seal(tmp_path / "cut"), StoppingObserver(), CountingSolver()
     with monkeypatch.context() as patch:
         killed_at(place, patch)
         with pytest.raises(Killed):
-            evaluation(digits, tmp_path / "cut", solver, told).score(seal)
+            logistic_evaluation(digits, tmp_path / "cut", solver, told).score(seal)
     recorded = place in ("recorded", "test features", "test")
     assert (seal.read_choice() is not None) == recorded
     solver.asked.clear()
-    again = evaluation(digits, tmp_path / "cut", solver, told).score(seal)
+    again = logistic_evaluation(digits, tmp_path / "cut", solver, told).score(seal)
     assert again.results == whole.results
     assert {**again.selection, "recorded_unix_s": 0} == {**whole.selection, "recorded_unix_s": 0}
     assert solver.asked == [(1297, 1)] if recorded else [(1097, 4), (1297, 1)]
@@ -83,22 +83,22 @@ def test_a_killed_evaluation_gives_the_same_results(
 
 def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation can stop between its phases, and repeats no fit when it is resumed."""
-    seal, told, solver, folder = Seal(tmp_path / "cut"), Told(stop_at=1), Counted(), tmp_path / "cut"
+    seal, told, solver, folder = Seal(tmp_path / "cut"), StoppingObserver(stop_at=1), CountingSolver(), tmp_path / "cut"
     with pytest.raises(loop.Stopped, match="update 0"):
-        evaluation(digits, folder, solver, told).score(seal)
+        logistic_evaluation(digits, folder, solver, told).score(seal)
     assert len(list((folder / "features").iterdir())) == 1
     told.looks, told.stop_at = 0, 3
     with pytest.raises(loop.Stopped, match="update 4"):
-        evaluation(digits, folder, solver, told).score(seal)
+        logistic_evaluation(digits, folder, solver, told).score(seal)
     assert seal.read_choice() is not None
-    assert evaluation(digits, folder, solver, told).score(seal).results == whole.results
+    assert logistic_evaluation(digits, folder, solver, told).score(seal).results == whole.results
     assert solver.asked == [(1097, 4), (1297, 1)]
     assert sorted(told.reports) == [1, 2, 3, 4, 5]
 
 
 def test_a_recorded_choice_is_kept_if_the_strengths_change(digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation is refused if its regularisation strength was chosen among other strengths."""
-    evaluation(digits, tmp_path).score(Seal(tmp_path))
-    other = evaluation(digits, tmp_path, strengths=RegularisationRange(count=2, low=1.0, high=10.0))
+    logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
+    other = logistic_evaluation(digits, tmp_path, strengths=RegularisationRange(count=2, low=1.0, high=10.0))
     with pytest.raises(SealError, match="among other strengths"):
         other.score(Seal(tmp_path))

@@ -29,8 +29,8 @@ from harness.specs.evaluation_data import DenseData
 from harness.specs.segmentation import SegmentationSpec
 from harness.training import invariants, loop
 from harness.training.distributed import Ranks
-from tests.support.runs.recorded_run import run
-from tests.support.runs.task_checks import resumes, same_on_two_ranks, updated
+from tests.support.runs.recorded_run import run_and_record
+from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
 CPU = torch.device("cpu")
 NAME = "voc2012-stand-in"
@@ -109,7 +109,7 @@ def test_first_updates_equal_plain_torch(voc2012: Dataset) -> None:
 
 def test_the_held_out_score(task: SegmentationTraining, voc2012: Dataset, tmp_path: Path) -> None:
     """Check the held-out mean IoU over central crops against scikit-learn; scoring must not change the network."""
-    run(task, tmp_path)
+    run_and_record(task, tmp_path)
     before = copy.deepcopy(task.network.state_dict())
     results = task.results()
     assert task.network.training
@@ -154,7 +154,7 @@ def test_it_learns(voc2012: Dataset) -> None:
 
 def test_a_resumed_training_gives_the_same_results(voc2012: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
-    resumes(lambda: begun(voc2012), lambda task, _: task.results(), tmp_path, (1, 6))
+    assert_resumes_exactly(lambda: begun(voc2012), lambda task, _: task.results(), tmp_path, (1, 6))
 
 
 def test_the_seed_changes_the_evaluation_but_not_the_encoder(voc2012: Dataset) -> None:
@@ -189,11 +189,11 @@ def test_an_update_with_other_images_is_refused(task: SegmentationTraining) -> N
 
 def shared(voc2012: Dataset, _folder: Path) -> dict[str, Any]:
     """Return the state after two updates on this rank."""
-    return updated(begun(voc2012), SegmentationTraining.results)
+    return results_after_two_updates(begun(voc2012), SegmentationTraining.results)
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(voc2012: Dataset, tmp_path: Path) -> None:
     """Check that two ranks give the same updates and held-out scores as one rank."""
-    same_on_two_ranks(shared, tmp_path, voc2012)
+    assert_same_on_two_ranks(shared, tmp_path, voc2012)

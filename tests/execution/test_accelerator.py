@@ -30,7 +30,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 if torch.cuda.is_available():
     pytest.skip("the simulated accelerator would replace CUDA", allow_module_level=True)
@@ -145,7 +145,7 @@ def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int
     """Execute runs on two ranks, optionally stopping them early, and return their records."""
     runs = RunsFolder(folder)
     keys = [write_spec(runs, spec) for spec in specs]
-    on_two_ranks(rank_main, folder, data, specs, stop_at, accelerator=True)
+    run_on_two_ranks(rank_main, folder, data, specs, stop_at, accelerator=True)
     return [record for key in keys if (record := runs.read(key))]
 
 

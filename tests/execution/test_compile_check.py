@@ -20,7 +20,7 @@ from harness.training.compilation import ROUNDING_TOLERANCES
 from harness.training.precision import autocast_networks, parameter_dtype
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import BYOL, initial_state, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 CPU = torch.device("cpu")
 
@@ -32,9 +32,9 @@ def checked(
 
     `fault` is applied to the state after each compiled update.
     """
-    spec = pretrain(BYOL, precision=precision)
+    spec = pretrain_spec(BYOL, precision=precision)
     state = initial_state(spec)
-    first, second = (view.to(parameter_dtype(precision)) for view in noise(8))
+    first, second = (view.to(parameter_dtype(precision)) for view in noise_views(8))
 
     def make(made: TrainingState, number: int) -> Tensor:
         made.step = number
@@ -53,7 +53,7 @@ def test_both_variants_agree() -> None:
     assert found.agrees("float64")
     assert found.gradient_difference > 0, "the variants must have computed differently"
     assert min(found.plain_update_s, found.compiled_update_s) > 0
-    fresh = initial_state(pretrain(BYOL, precision="float64"))
+    fresh = initial_state(pretrain_spec(BYOL, precision="float64"))
     assert (state.step, state.method.joins_views) == (0, False)
     assert all(torch.equal(p, q) for p, q in zip(state.trained_parameters(), fresh.trained_parameters(), strict=True))
 
@@ -128,7 +128,7 @@ def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.Mo
     if not damped:
         monkeypatch.setattr(compile_check, "damp_residuals", lambda _: None)
         monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
-    spec = pretrain(BYOL, update=16, statistics=16)
+    spec = pretrain_spec(BYOL, update=16, statistics=16)
     spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
 
     def make(state: Any, number: int) -> Tensor:

@@ -24,8 +24,8 @@ from harness.tracking.spec_file import write_spec
 from harness.training import compilation
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
-from tests.support.ranks import on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain_spec
 
 CPU = torch.device("cpu")
 
@@ -39,7 +39,7 @@ def _a_device_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(params=[BYOL, SUPERVISED], ids=["byol", "supervised"])
 def task(request: pytest.FixtureRequest, digits: Dataset) -> Iterator[Pretraining]:
     """Return the task of a BYOL pretraining or of a supervised one; each test runs with both."""
-    made = Pretraining(pretrain(request.param), digits, Ranks.join(8, 8))
+    made = Pretraining(pretrain_spec(request.param), digits, Ranks.join(8, 8))
     yield made
     made.close()
 
@@ -89,7 +89,8 @@ def _without_compiler_on_rank_1(rank: int, runs: RunsFolder) -> tuple[list[str],
 def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
     """Check that if one rank has no compiler, no rank compiles, and every rank notes the reason."""
     assert (
-        on_two_ranks(_without_compiler_on_rank_1, RunsFolder(tmp_path / "runs")) == [(["there is no gcc"], False)] * 2
+        run_on_two_ranks(_without_compiler_on_rank_1, RunsFolder(tmp_path / "runs"))
+        == [(["there is no gcc"], False)] * 2
     )
 
 
@@ -100,7 +101,7 @@ def _wrong_on_rank_1(rank: int) -> CompileCheck | None:
 
 def test_the_worst_rank_decides() -> None:
     """Check that a wrong result counts on all ranks, even if the first rank has a correct one."""
-    assert on_two_ranks(_wrong_on_rank_1) == [checked(1.0, 2.0, 1.0)] * 2
+    assert run_on_two_ranks(_wrong_on_rank_1) == [checked(1.0, 2.0, 1.0)] * 2
 
 
 def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining, tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from harness.training.pretraining import Pretraining
 from harness.training.schedules import total_updates
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 HANGS_S = 16.0  # seconds for which a rank hangs, four times the timeout of the other rank
@@ -99,7 +99,7 @@ def test_a_hanging_rank_is_reported(runs: RunsFolder, rehearsal: RunContext, tin
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
         execute_run(key, rehearsal)
-    assert on_two_ranks(_hangs_on_one_rank, rehearsal, key, silent_rank_s=HANGS_S / 4)[0] == (
+    assert run_on_two_ranks(_hangs_on_one_rank, rehearsal, key, silent_rank_s=HANGS_S / 4)[0] == (
         "another rank did not answer in time: it hung or was stopped"
     )
 
@@ -131,5 +131,5 @@ def test_a_collective_on_the_wrong_device_is_found(runs: RunsFolder, rehearsal: 
     key = write_spec(runs, replace(tiny[0], schedule=schedule))
     with pytest.raises(Stopped):
         execute_run(key, rehearsal)
-    told = on_two_ranks(_exchange_from_the_cpu, rehearsal, key, accelerator=True)
+    told = run_on_two_ranks(_exchange_from_the_cpu, rehearsal, key, accelerator=True)
     assert told == ["No backend type associated with device type cpu"] * 2

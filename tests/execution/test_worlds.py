@@ -23,8 +23,8 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
-from tests.support.ranks import first_of, on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, pretrain
+from tests.support.ranks import pretend_rank0, run_on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 EPOCHS, BATCH, HALF, ALL = 4, 128, 20, 1000  # 4 epochs have 40 updates, and the loss of each update is reported
 # Relative tolerances for the difference between the losses on one worker and on two. With eight seeds, float32 losses
@@ -39,8 +39,10 @@ NEAR_A_TIE = 3.0
 def test_ranks_that_share_statistics_do_not_wait_for_ever(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Check that process groups that share batch statistics have the run's timeout instead of torch's default."""
     monkeypatch.setattr(dist, "new_group", groups := Mock(wraps=dist.new_group))
-    with first_of(4):
-        assign_ranks(pretrain(BYOL, update=8, statistics=4), replace(place_of(tmp_path, tmp_path), silent_rank_s=7.0))
+    with pretend_rank0(4):
+        assign_ranks(
+            pretrain_spec(BYOL, update=8, statistics=4), replace(place_of(tmp_path, tmp_path), silent_rank_s=7.0)
+        )
     assert [made.args for made in groups.mock_calls] == [([0, 1], timedelta(seconds=7)), ([2, 3], timedelta(seconds=7))]
 
 
@@ -71,7 +73,7 @@ def rank_main(rank: int, key: str, place: RunContext, updates: int) -> None:
 def on_two(home: Path, data: Path, spec: PretrainSpec | LinearSpec, updates: int = ALL) -> str:
     """Start or resume a run on two workers, for at most `updates` updates, and return its key."""
     key = write_spec(RunsFolder(home), spec)
-    on_two_ranks(rank_main, key, place_of(home, data), updates)
+    run_on_two_ranks(rank_main, key, place_of(home, data), updates)
     return key
 
 

@@ -21,7 +21,7 @@ from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.batch_slices import slice_for_ranks
 from tests.support.runs import small_pretrainings
-from tests.support.runs.small_pretrainings import initial_state, noise, pretrain
+from tests.support.runs.small_pretrainings import initial_state, noise_views, pretrain_spec
 
 DECLARED: dict[str, dict[str, Any]] = {
     "byol": {},
@@ -39,7 +39,7 @@ DECLARED: dict[str, dict[str, Any]] = {
 @cache
 def method_with(**changes: Any) -> Ablation:
     """Return the method for some changes to BYOL's objective; its target is not BYOL's, so it is an Ablation."""
-    method = build_method(pretrain({**small_pretrainings.STOPPED, **changes}), classes=10)
+    method = build_method(pretrain_spec({**small_pretrainings.STOP_GRADIENT, **changes}), classes=10)
     assert isinstance(method, Ablation)
     return method
 
@@ -62,14 +62,14 @@ def whole_loss(
 @pytest.mark.usefixtures("float64")
 def test_an_ablation_without_changes_is_byol() -> None:
     """Check that the class of all ablations gives BYOL's weights bit for bit, so that Table 5b compares like with like."""
-    spec = pretrain(small_pretrainings.BYOL)
+    spec = pretrain_spec(small_pretrainings.BYOL)
     byol = initial_state(spec)
     assert type(byol.method) is BYOL
     torch.manual_seed(spec.seed)
     ablation = TrainingState(Ablation(spec), spec.optimizer, byol.learning_rate, byol.total, spec.precision, byol.ranks)
     for state in (byol, ablation):
         for step in range(3):
-            train_step(state, [noise(8, step)])
+            train_step(state, [noise_views(8, step)])
     torch.testing.assert_close(ablation.method.state_dict(), byol.method.state_dict(), rtol=0, atol=0)
     assert ablation.method.metrics() == byol.method.metrics()
 

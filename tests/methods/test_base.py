@@ -11,7 +11,7 @@ from harness.models.resnet import ResNet
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import BYOL, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, noise_views, pretrain_spec
 
 pytestmark = pytest.mark.usefixtures("float64")
 
@@ -39,13 +39,13 @@ class Centred(Method):
 def start() -> TrainingState:
     """Return the initial state of a training of four updates."""
     torch.manual_seed(0)
-    return TrainingState(Centred(), pretrain(BYOL).optimizer, lambda _step: 0.1, 4, "float64", Ranks.join(4, 4))
+    return TrainingState(Centred(), pretrain_spec(BYOL).optimizer, lambda _step: 0.1, 4, "float64", Ranks.join(4, 4))
 
 
 def train(state: TrainingState, until: int) -> dict[str, Tensor]:
     """Execute updates on noise; return the method's parameters and buffers."""
     while state.step < until:
-        train_step(state, [(*noise(4, state.step), noise(4, 100 + state.step)[0])])
+        train_step(state, [(*noise_views(4, state.step), noise_views(4, 100 + state.step)[0])])
     return state.method.state_dict()
 
 

@@ -14,26 +14,26 @@ from harness.methods.ablations import Ablation
 from harness.methods.byol import TargetNetwork
 from harness.models.heads import EncoderWithProjector
 from harness.models.norm import update_running_stats
-from tests.support.runs.small_pretrainings import BYOL, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, noise_views, pretrain_spec
 
 
 @pytest.fixture
 def online() -> EncoderWithProjector:
     """Return a small online network, identical in every test."""
     torch.manual_seed(0)
-    return EncoderWithProjector(pretrain(BYOL).model)
+    return EncoderWithProjector(pretrain_spec(BYOL).model)
 
 
 def with_target(target: str, **changes: Any) -> Ablation:
     """Return BYOL with the given kind of target, and with the same initial weights in every test."""
     torch.manual_seed(0)
-    return Ablation(pretrain({**BYOL, "target": target, "tau_base": 0.9 if target == "ema" else None, **changes}))
+    return Ablation(pretrain_spec({**BYOL, "target": target, "tau_base": 0.9 if target == "ema" else None, **changes}))
 
 
 def compared_tensors(method: Ablation) -> tuple[Tensor, ...]:
     """Return the predictions p1, p2 and the target projections t1, t2 that the method's loss gets."""
     with mock.patch.object(method, "compare") as compare:
-        method.loss(*noise(4))
+        method.loss(*noise_views(4))
     return compare.call_args.args
 
 
@@ -46,7 +46,7 @@ def change_weights(network: nn.Module) -> None:
 
 def test_a_target_starts_as_a_separate_copy(online: EncoderWithProjector) -> None:
     """Check that the target network starts as a copy that shares no tensors, and uses batch statistics."""
-    target, (view, _) = TargetNetwork(online), noise(4)
+    target, (view, _) = TargetNetwork(online), noise_views(4)
     assert torch.equal(target(view), online(view)[1])
     pointers = {t.data_ptr() for t in online.state_dict().values()}
     assert pointers.isdisjoint(t.data_ptr() for t in target.state_dict().values())
@@ -93,7 +93,7 @@ def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> No
 
 def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
     """Check that the target's running statistics come from its own forward passes, not from the online network."""
-    target, (view, _) = TargetNetwork(online), noise(4)
+    target, (view, _) = TargetNetwork(online), noise_views(4)
     online(view)
     update_running_stats([online])
     before = copy.deepcopy(list(target.buffers()))

@@ -15,7 +15,7 @@ from harness.methods.own_method import OwnMethod
 from harness.training.step import train_step
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
-from tests.support.runs.small_pretrainings import BYOL, initial_state, noise, pretrain
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 pytestmark = pytest.mark.usefixtures("float64")
 HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=False, target='online')\n"
@@ -83,9 +83,9 @@ def test_byol_as_an_own_method_makes_the_same_updates(tmp_path: Path) -> None:
         "    return scale * (2 - cosine_similarity(p1, z2).mean() - cosine_similarity(p2, z1).mean())\n"
     )
     results = []
-    for spec in (pretrain(BYOL), own_method_spec(path)):
+    for spec in (pretrain_spec(BYOL), own_method_spec(path)):
         state = initial_state(spec, method_file=path)
-        losses = [train_step(state, [noise(8, step)])[0] for step in range(3)]
+        losses = [train_step(state, [noise_views(8, step)])[0] for step in range(3)]
         results.append(torch.cat([torch.stack(losses), *(weights.flatten() for weights in state.trained_parameters())]))
     torch.testing.assert_close(*results, rtol=1e-9, atol=1e-12)
 

@@ -30,7 +30,7 @@ from harness.training.online_classifier import OnlineClassifier
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import GOLDEN_FOLDER
-from tests.support.runs.small_pretrainings import BYOL, initial_state, pretrain
+from tests.support.runs.small_pretrainings import BYOL, initial_state, pretrain_spec
 
 TOLERANCE = 1e-10
 RELEASED = dict(np.load(GOLDEN_FOLDER / "byol_whole_updates.npz"))
@@ -89,7 +89,7 @@ def load_batch(step: int) -> tuple[Tensor, Tensor, Tensor]:
 
 def released_spec() -> PretrainSpec:
     """Return the spec of the pretraining that the released code has executed."""
-    spec = pretrain({**BYOL, "tau_base": SETTINGS["tau_base"]}, update=BATCH, statistics=BATCH)
+    spec = pretrain_spec({**BYOL, "tau_base": SETTINGS["tau_base"]}, update=BATCH, statistics=BATCH)
     heads = {name: tuple(SETTINGS[name]) for name in ("projector", "predictor")}
     optimizer = {name: SETTINGS[name] for name in ("base_lr", "weight_decay", "momentum", "trust")}
     return replace(

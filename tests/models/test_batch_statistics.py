@@ -15,7 +15,7 @@ from harness.models import norm
 from harness.models.heads import MLP
 from harness.models.norm import find_batch_norms, set_process_group, set_views_per_batch, update_running_stats
 from harness.models.resnet import BasicBlock
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 VIEWS = 2
 WAYS = ("eager", "compiled")
@@ -124,7 +124,7 @@ def _count(name: str, calls: dict[str, int]) -> None:
 @pytest.fixture(scope="module")
 def shared(net: Net, views: list[Tensor]) -> list[dict[str, Found]]:
     """Return the results of two gloo processes, each with half of the images of both views."""
-    return on_two_ranks(_work, net, views)
+    return run_on_two_ranks(_work, net, views)
 
 
 @pytest.mark.parametrize("way", WAYS)

@@ -18,7 +18,7 @@ from harness.models.norm import (
     set_process_group,
     update_running_stats,
 )
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 
 def draw(*shape: int, seed: int = 0, dtype: torch.dtype = torch.float64) -> Tensor:
@@ -218,7 +218,7 @@ def grouped() -> tuple[Net, Tensor, list[dict[str, list]]]:
     """Return the network, a batch, and the results of two gloo processes that get half of the batch each."""
     torch.manual_seed(0)
     net, x = Net().double(), draw(8, 3, 6, 6)
-    return net, x, on_two_ranks(_work, net, x)
+    return net, x, run_on_two_ranks(_work, net, x)
 
 
 def test_shared_statistics_equal_those_of_one_process(grouped: tuple[Net, Tensor, list[dict[str, list]]]) -> None:

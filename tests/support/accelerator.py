@@ -115,7 +115,7 @@ class _Pinning(TorchFunctionMode):
 
 
 @contextmanager
-def host_waits() -> Iterator[Waits]:
+def count_host_waits() -> Iterator[Waits]:
     """Count what the host has to wait for: reads in every thread, and copies from memory that is not page-locked.
 
     Memory counts as page-locked only if the current thread has allocated it.

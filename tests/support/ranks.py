@@ -17,11 +17,11 @@ import torch.distributed as dist
 from torch.testing._internal.distributed.fake_pg import FakeStore
 
 # The fork server imports these modules once, because importing them would take each rank several seconds.
-_TRAINS = ["harness.execution.run", "torch._dynamo", "hypothesis", "pytest"]
+_PRELOADED_MODULES = ["harness.execution.run", "torch._dynamo", "hypothesis", "pytest"]
 
 
 @contextmanager
-def first_of(world: int) -> Iterator[None]:
+def pretend_rank0(world: int) -> Iterator[None]:
     """Make this process rank 0 of `world` ranks; the others do not exist, so collective operations do not wait."""
     dist.init_process_group("fake", rank=0, world_size=world, store=FakeStore())
     try:
@@ -30,13 +30,13 @@ def first_of(world: int) -> Iterator[None]:
         dist.destroy_process_group()
 
 
-def quick_start() -> ForkServerContext:
+def preloaded_process_context() -> ForkServerContext:
     """Return a context of multiprocessing whose processes have already imported torch and the harness."""
-    multiprocessing.set_forkserver_preload(_TRAINS)
+    multiprocessing.set_forkserver_preload(_PRELOADED_MODULES)
     return multiprocessing.get_context("forkserver")
 
 
-def on_two_ranks(
+def run_on_two_ranks(
     work: Callable[..., Any], *given: Any, accelerator: bool = False, silent_rank_s: float = 300.0
 ) -> list[Any]:
     """Return the results of `work(rank, *given)` on both ranks; `work` must be a module-level function.
@@ -44,7 +44,7 @@ def on_two_ranks(
     accelerator: whether ranks communicate only through the backend of the simulated accelerator. silent_rank_s: how
     many seconds a rank waits for an answer of the other rank.
     """
-    method = quick_start().get_start_method()  # torch expects the name of the context
+    method = preloaded_process_context().get_start_method()  # torch expects the name of the context
     with tempfile.TemporaryDirectory() as folder:
         arguments = (accelerator, silent_rank_s, folder, dict(os.environ), work, given)
         torch.multiprocessing.start_processes(_rank, arguments, nprocs=2, start_method=method)

@@ -18,14 +18,14 @@ from harness.training import batches
 from harness.training.batches import BatchFeed, TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.prefetch import Prefetcher
-from tests.support.runs.small_pretrainings import BYOL, pretrain
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 CPU = torch.device("cpu")
 
 
 def fed(digits: Dataset, precision: str, views: int, first: int = 0) -> TrainingBatch:
     """Return the batch of an update, whose two halves have separate batch-norm statistics."""
-    spec = pretrain(BYOL, update=16, statistics=8, precision=precision)
+    spec = pretrain_spec(BYOL, update=16, statistics=8, precision=precision)
     two: tuple[ViewSpec, ...] = (spec.data.views.first, replace(spec.data.views.second, solarize=0.9))
     feed = ViewFeed(spec, two[:views], digits, Ranks.join(16, 8))
     batch = next(feed.batches(first, first + 1))

@@ -19,7 +19,7 @@ from harness.training import compilation
 from harness.training.compilation import compile_encoder, compile_for_training, compile_networks
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
-from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain
+from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, pretrain_spec
 
 CPU = torch.device("cpu")
 
@@ -99,7 +99,7 @@ def test_nothing_is_compiled_after_the_first_update(objective: dict[str, Any], d
         graphs.append(graph)
         return graph.forward
 
-    task = Pretraining(pretrain(objective, update=8, statistics=4), digits, Ranks.join(8, 4))
+    task = Pretraining(pretrain_spec(objective, update=8, statistics=4), digits, Ranks.join(8, 4))
     compile_networks(task.state, backend)
     batches = task.feed(0)
     task.update(0, next(batches))

@@ -14,17 +14,17 @@ from harness.training import collapse_diagnostics
 from harness.training.batch_plan import BatchPlanError
 from harness.training.distributed import Ranks
 from harness.training.step import train_step
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
     MECHANISMS,
     SIMCLR,
     initial_state,
-    mechanism,
-    noise,
-    pretrain,
-    supervised,
+    mechanism_spec,
+    noise_views,
+    pretrain_spec,
+    supervised_spec,
 )
 
 # BYOL, SimCLR and supervised training are tested with 8 updates, and all other variants with 4
@@ -32,11 +32,11 @@ UPDATES, FEW = 8, 4
 # Each update has 8 images. With `one group`, batch statistics are computed over all 8 images; with `two groups`, each
 # rank computes them over its own 4 images.
 CASES = {
-    "byol, one group": pretrain(BYOL, update=8, statistics=8, epochs=4, precision="float64"),
-    "byol, two groups": pretrain(BYOL, update=8, statistics=4, epochs=4, precision="float64"),
-    "simclr, one group": pretrain(SIMCLR, update=8, statistics=8, epochs=4, precision="float64"),
-    "simclr, two groups": pretrain(SIMCLR, update=8, statistics=4, epochs=4, precision="float64"),
-    **{name: mechanism(name, epochs=4, precision="float64") for name in MECHANISMS},
+    "byol, one group": pretrain_spec(BYOL, update=8, statistics=8, epochs=4, precision="float64"),
+    "byol, two groups": pretrain_spec(BYOL, update=8, statistics=4, epochs=4, precision="float64"),
+    "simclr, one group": pretrain_spec(SIMCLR, update=8, statistics=8, epochs=4, precision="float64"),
+    "simclr, two groups": pretrain_spec(SIMCLR, update=8, statistics=4, epochs=4, precision="float64"),
+    **{name: mechanism_spec(name, epochs=4, precision="float64") for name in MECHANISMS},
     **{name: own_method_spec(path, epochs=4, precision="float64") for name, path in EXAMPLE_METHODS.items()},
 }
 
@@ -45,7 +45,7 @@ def train(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute updates on this rank; return losses, diagnostics, and the networks as in a checkpoint."""
     state = initial_state(spec, method_file=spec.objective.method and EXAMPLE_METHODS[spec.objective.method.name])
     ranks = state.ranks
-    views = noise(updates * spec.schedule.update_batch)
+    views = noise_views(updates * spec.schedule.update_batch)
     numbers = []
     for step in range(updates):
         positions = torch.from_numpy(ranks.plan.positions(step, step + 1)).split(ranks.plan.microbatch)
@@ -62,8 +62,8 @@ def train(spec: PretrainSpec, updates: int) -> dict[str, Any]:
 
 CLASSES = 10
 LABELLED = {
-    "supervised, one group": supervised(update=8, statistics=8, epochs=4, precision="float64"),
-    "supervised, two groups": supervised(update=8, statistics=4, epochs=4, precision="float64"),
+    "supervised, one group": supervised_spec(update=8, statistics=8, epochs=4, precision="float64"),
+    "supervised, two groups": supervised_spec(update=8, statistics=4, epochs=4, precision="float64"),
 }
 
 
@@ -71,7 +71,7 @@ def train_on_labels(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute supervised updates on this rank; return losses, and the network as in a checkpoint."""
     ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     state = initial_state(spec)
-    view = noise(updates * spec.schedule.update_batch)[0]
+    view = noise_views(updates * spec.schedule.update_batch)[0]
     labels = torch.arange(len(view)) % CLASSES
     numbers = []
     for step in range(updates):
@@ -111,7 +111,7 @@ def rank_main(rank: int, folder: Path) -> dict[str, Any]:
 @pytest.fixture(scope="module")
 def two(tmp_path_factory: pytest.TempPathFactory) -> list[dict[str, Any]]:
     """Return the result of `rank_main` on each of two ranks."""
-    return on_two_ranks(rank_main, tmp_path_factory.mktemp("ranks"))
+    return run_on_two_ranks(rank_main, tmp_path_factory.mktemp("ranks"))
 
 
 @pytest.mark.usefixtures("float64")

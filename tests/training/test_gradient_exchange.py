@@ -14,8 +14,8 @@ from harness.training import gradient_exchange
 from harness.training.distributed import Ranks
 from harness.training.gradient_exchange import average_gradients
 from harness.training.step import train_step
-from tests.support.ranks import first_of, on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, initial_state, noise, pretrain
+from tests.support.ranks import pretend_rank0, run_on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 UNREACHED = "0.weight"
 
@@ -60,7 +60,7 @@ def _work(rank: int) -> dict[str, Any]:
 @pytest.fixture(scope="module")
 def found() -> list[dict[str, Any]]:
     """Return the gradients of both ranks, and the order in which they were exchanged."""
-    return on_two_ranks(_work)
+    return run_on_two_ranks(_work)
 
 
 def test_gradients_are_the_mean_over_ranks(found: list[dict[str, Any]]) -> None:
@@ -104,10 +104,10 @@ def test_groups_do_not_communicate_at_the_same_time(statistics: int, monkeypatch
 
     monkeypatch.setattr(dist, "all_reduce", watched)
     monkeypatch.setattr(gradient_exchange, "BUCKET_BYTES", 2048)
-    spec = pretrain(BYOL, update=8, statistics=statistics)
-    with first_of(4):
+    spec = pretrain_spec(BYOL, update=8, statistics=statistics)
+    with pretend_rank0(4):
         ranks = Ranks.join(8, statistics)
-        views = noise(ranks.plan.microbatch)
+        views = noise_views(ranks.plan.microbatch)
         train_step(initial_state(spec, ranks.device), [views])
     assert len(used) > 10
     assert not any(used)

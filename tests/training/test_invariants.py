@@ -24,22 +24,22 @@ from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
     SIMCLR,
-    STOPPED,
+    STOP_GRADIENT,
     initial_state,
-    mechanism,
-    noise,
-    pretrain,
-    supervised,
+    mechanism_spec,
+    noise_views,
+    pretrain_spec,
+    supervised_spec,
 )
 
-COLLAPSING: dict[str, Any] = {**STOPPED, "target": "online", "predictor": False}
+COLLAPSING: dict[str, Any] = {**STOP_GRADIENT, "target": "online", "predictor": False}
 
 
 def begun(objective: dict[str, Any]) -> tuple[TrainingState, PretrainSpec, torch.Tensor]:
     """Return a pretraining after one update, with the update's loss."""
-    spec = pretrain(objective)
+    spec = pretrain_spec(objective)
     state = initial_state(spec)
-    return state, spec, train_step(state, [noise(8)])[0]
+    return state, spec, train_step(state, [noise_views(8)])[0]
 
 
 def loss_range(spec: PretrainSpec) -> tuple[float, float]:
@@ -56,7 +56,7 @@ def look(state: TrainingState, spec: PretrainSpec, loss: torch.Tensor) -> None:
 
 
 @pytest.mark.parametrize(
-    "objective", [BYOL, SIMCLR, STOPPED, COLLAPSING, {**BYOL, "target": "constant", "tau_base": None}]
+    "objective", [BYOL, SIMCLR, STOP_GRADIENT, COLLAPSING, {**BYOL, "target": "constant", "tau_base": None}]
 )
 def test_correct_pretrainings_pass(objective: dict[str, Any]) -> None:
     """Check that correct pretrainings raise no error, for every kind of target network."""
@@ -65,9 +65,9 @@ def test_correct_pretrainings_pass(objective: dict[str, Any]) -> None:
 
 def test_supervised_runs_are_checked_too() -> None:
     """Check that supervised runs are checked for impossible losses and wrong batch statistics."""
-    spec = supervised()
+    spec = supervised_spec()
     state = initial_state(spec)
-    loss, _ = train_step(state, [(noise(8)[0], torch.arange(8))])
+    loss, _ = train_step(state, [(noise_views(8)[0], torch.arange(8))])
     look(state, spec, loss)
     with pytest.raises(InvariantError, match=r"update 1: the loss is 0\.49, but Supervised only allows 0\.50"):
         look(state, spec, torch.tensor(0.49))
@@ -84,11 +84,13 @@ def test_a_target_that_shares_the_online_parameters_is_detected() -> None:
         look(state, *rest)
 
 
-@pytest.mark.parametrize(("objective", "words"), [(BYOL, "needs a network"), (STOPPED, "must not have a network")])
+@pytest.mark.parametrize(
+    ("objective", "words"), [(BYOL, "needs a network"), (STOP_GRADIENT, "must not have a network")]
+)
 def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any], words: str) -> None:
     """Check that a missing target network is detected, and also a target network that the objective does not use."""
     state, *rest = begun(objective)
-    other, *_ = begun(STOPPED if objective is BYOL else BYOL)
+    other, *_ = begun(STOP_GRADIENT if objective is BYOL else BYOL)
     state.method.target = other.method.target
     with pytest.raises(InvariantError, match=words):
         look(state, *rest)
@@ -122,14 +124,14 @@ def test_a_loss_outside_its_range_is_detected(objective: dict[str, Any], loss: f
 
 def test_the_possible_range_of_each_loss() -> None:
     """Check the possible range of each loss."""
-    assert loss_range(pretrain(BYOL)) == (0.0, 8.0)
-    low, high = loss_range(pretrain(SIMCLR))
+    assert loss_range(pretrain_spec(BYOL)) == (0.0, 8.0)
+    low, high = loss_range(pretrain_spec(SIMCLR))
     negatives = math.log(15)
     assert low == pytest.approx(0.4 * (negatives - 10))
     assert high == pytest.approx(8 + 0.4 * (negatives + 10))
-    assert loss_range(mechanism("raft")) == (-4.0, 4.0)
-    assert loss_range(mechanism("byol'")) == (0.0, 8.0)
-    assert loss_range(mechanism("original simclr")) == pytest.approx(((low - 4) / 0.2, (high - 4) / 0.2))
+    assert loss_range(mechanism_spec("raft")) == (-4.0, 4.0)
+    assert loss_range(mechanism_spec("byol'")) == (0.0, 8.0)
+    assert loss_range(mechanism_spec("original simclr")) == pytest.approx(((low - 4) / 0.2, (high - 4) / 0.2))
 
 
 def test_statistics_over_the_wrong_batch_are_detected() -> None:
@@ -159,7 +161,7 @@ def test_images_that_are_read_twice_are_detected() -> None:
 
 def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
     """Check that a run stops if the loader has read other images than the sampler selected for the update."""
-    task = Pretraining(pretrain(BYOL), digits, Ranks.join(8, 8))
+    task = Pretraining(pretrain_spec(BYOL), digits, Ranks.join(8, 8))
     feed = task.feed(0)
     first = next(feed)
     task.update(0, first)

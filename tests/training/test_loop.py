@@ -19,8 +19,8 @@ from harness.training.batch_plan import BatchPlan
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
-from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain, supervised
-from tests.support.runs.task_checks import same
+from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain_spec, supervised_spec
+from tests.support.runs.task_checks import bitwise_equal
 
 CPU = torch.device("cpu")
 UPDATES = 5  # the tests end real pretrainings after this number of updates
@@ -256,7 +256,7 @@ def test_trainings_that_share_batches_stop_together(tmp_path: Path) -> None:
 
 
 SHAPE = {"update": 32, "statistics": 16, "epochs": 1}
-PLAIN = pretrain(BYOL, **SHAPE)
+PLAIN = pretrain_spec(BYOL, **SHAPE)
 
 
 def train(
@@ -290,7 +290,7 @@ def undisturbed(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Ca
 
 @pytest.mark.parametrize(
     ("spec", "stops"),
-    [(PLAIN, range(UPDATES)), (pretrain(SIMCLR, **SHAPE), [3]), (supervised(**SHAPE), [1, 4])],
+    [(PLAIN, range(UPDATES)), (pretrain_spec(SIMCLR, **SHAPE), [3]), (supervised_spec(**SHAPE), [1, 4])],
     ids=["byol", "simclr", "supervised"],
 )
 def test_an_interrupted_pretraining_gives_the_same_results(
@@ -306,12 +306,12 @@ def test_an_interrupted_pretraining_gives_the_same_results(
     for stop in stops:
         train(spec, digits, tmp_path / str(stop), stop_before=stop)
         resumed = train(spec, digits, tmp_path / str(stop))
-        assert same(resumed.state_dict(), whole.state_dict()), f"interrupted before update {stop}"
+        assert bitwise_equal(resumed.state_dict(), whole.state_dict()), f"interrupted before update {stop}"
         assert resumed.results() == whole.results()
 
 
 @pytest.mark.parametrize(
-    "spec", [PLAIN, pretrain(SIMCLR, **SHAPE), supervised(**SHAPE)], ids=["byol", "simclr", "supervised"]
+    "spec", [PLAIN, pretrain_spec(SIMCLR, **SHAPE), supervised_spec(**SHAPE)], ids=["byol", "simclr", "supervised"]
 )
 def test_a_stopped_pretraining_gives_the_same_results(
     spec: PretrainSpec, undisturbed: Callable[[PretrainSpec], Pretraining], digits: Dataset, tmp_path: Path
@@ -321,7 +321,7 @@ def test_a_stopped_pretraining_gives_the_same_results(
     with pytest.raises(loop.Stopped):
         train(spec, digits, tmp_path / "stopped", log=Log(stop_at=2))
     resumed = train(spec, digits, tmp_path / "stopped")
-    assert same(resumed.state_dict(), whole.state_dict())
+    assert bitwise_equal(resumed.state_dict(), whole.state_dict())
     assert resumed.results() == whole.results()
 
 
@@ -333,7 +333,7 @@ def test_resumption_from_the_previous_checkpoint(
     train(PLAIN, digits, tmp_path / "torn", stop_before=4)
     newest = max((tmp_path / "torn").iterdir())
     newest.write_bytes(newest.read_bytes()[:1000])
-    assert same(train(PLAIN, digits, tmp_path / "torn").state_dict(), whole.state_dict())
+    assert bitwise_equal(train(PLAIN, digits, tmp_path / "torn").state_dict(), whole.state_dict())
 
 
 def test_a_nan_loss_ends_the_run(digits: Dataset, tmp_path: Path) -> None:
@@ -359,7 +359,7 @@ def test_a_nan_loss_ends_the_run(digits: Dataset, tmp_path: Path) -> None:
 def test_a_schedule_without_an_update_is_refused(digits: Dataset) -> None:
     """Check that a pretraining is refused if its batch is larger than the number of images in all epochs together."""
     with pytest.raises(ValueError, match="less than one update"):
-        Pretraining(pretrain(BYOL, update=2048, statistics=2048, epochs=1), digits, Ranks.join(2048, 2048))
+        Pretraining(pretrain_spec(BYOL, update=2048, statistics=2048, epochs=1), digits, Ranks.join(2048, 2048))
 
 
 def test_a_full_gpu_gives_one_sentence(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

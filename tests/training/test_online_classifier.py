@@ -11,7 +11,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
-from tests.support.runs.small_pretrainings import BYOL, mechanism, pretrain
+from tests.support.runs.small_pretrainings import BYOL, mechanism_spec, pretrain_spec
 
 UPDATES = 40
 
@@ -27,7 +27,9 @@ def trained(spec: PretrainSpec, digits: Dataset, probe: bool, updates: int = UPD
     return task
 
 
-@pytest.mark.parametrize("spec", [pretrain(BYOL, update=64, statistics=64, epochs=10), mechanism("raft", epochs=1)])
+@pytest.mark.parametrize(
+    "spec", [pretrain_spec(BYOL, update=64, statistics=64, epochs=10), mechanism_spec("raft", epochs=1)]
+)
 def test_the_classifier_does_not_affect_the_encoder(spec: PretrainSpec, digits: Dataset) -> None:
     """Check that the networks are identical, bit for bit, with and without the online classifier."""
     alone, watched = (trained(spec, digits, probe, 5) for probe in (False, True))
@@ -39,14 +41,14 @@ def test_the_classifier_does_not_affect_the_encoder(spec: PretrainSpec, digits: 
 @pytest.mark.slow
 def test_the_classifier_learns(digits: Dataset) -> None:
     """Check that the online classifier's accuracy is far above chance (10 %) after a few updates."""
-    spec = mechanism("raft", update=64, statistics=64, epochs=10)  # Adam learns faster than LARS
+    spec = mechanism_spec("raft", update=64, statistics=64, epochs=10)  # Adam learns faster than LARS
     spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=0.01))
     assert trained(spec, digits, True, 2 * UPDATES).last_metrics()["online_top1"] > 30
 
 
 def test_the_classifier_resumes_from_a_checkpoint(digits: Dataset) -> None:
     """Check that the online classifier resumes from a checkpoint, or starts from scratch if the checkpoint has none."""
-    spec = pretrain(BYOL, update=64, statistics=64, epochs=10)
+    spec = pretrain_spec(BYOL, update=64, statistics=64, epochs=10)
     first, plain = trained(spec, digits, True, 6), trained(spec, digits, False, 6)
     for before in (first, plain):
         task = Pretraining(spec, digits, Ranks.join(64, 64), True)

@@ -19,10 +19,10 @@ from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.training.distributed import Ranks
 from harness.training.pretraining import KNN_MEASUREMENTS, Pretraining
-from tests.support.runs.recorded_run import run
-from tests.support.runs.small_pretrainings import BYOL, pretrain
+from tests.support.runs.recorded_run import run_and_record
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
-SPEC, ONE = pretrain(BYOL, epochs=1), Ranks.join(8, 8)
+SPEC, ONE = pretrain_spec(BYOL, epochs=1), Ranks.join(8, 8)
 
 
 def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
@@ -31,7 +31,7 @@ def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
     ended = []
     for name, knn in (("alone", None), ("watched", build_online_knn(SPEC, few, ONE, pytest.fail))):
         task = Pretraining(SPEC, few, ONE, online_knn=knn)
-        reports = run(task, tmp_path / name).reports
+        reports = run_and_record(task, tmp_path / name).reports
         task.close()
         networks = [tensor for network in task.state.networks for tensor in network.state_dict().values()]
         ended.append((reports, [*networks, torch.get_rng_state()]))

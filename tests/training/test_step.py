@@ -20,10 +20,10 @@ from tests.support.runs.small_pretrainings import (
     MECHANISMS,
     SIMCLR,
     initial_state,
-    mechanism,
-    noise,
+    mechanism_spec,
+    noise_views,
     online_parameters,
-    pretrain,
+    pretrain_spec,
 )
 
 pytestmark = pytest.mark.usefixtures("float64")
@@ -31,12 +31,12 @@ pytestmark = pytest.mark.usefixtures("float64")
 
 def start(objective: dict[str, Any], update_batch: int = 8, statistics: int = 8) -> TrainingState:
     """Return the initial state of a pretraining."""
-    return initial_state(pretrain(objective, update=update_batch, statistics=statistics))
+    return initial_state(pretrain_spec(objective, update=update_batch, statistics=statistics))
 
 
 def groups(images: int, statistics: int, seed: int = 0) -> list[tuple[Tensor, Tensor]]:
     """Return the views of one update, divided into groups that share batch-norm statistics."""
-    first, second = noise(images, seed)
+    first, second = noise_views(images, seed)
     return list(zip(first.split(statistics), second.split(statistics), strict=True))
 
 
@@ -132,7 +132,7 @@ def test_every_variant_trains(predictor: bool, target: str, beta: float) -> None
 @pytest.mark.parametrize("name", MECHANISMS)
 def test_every_mechanism_trains(name: str) -> None:
     """Check for the variants in Tables 14 to 22 and RAFT that losses are in range and only trainable weights change."""
-    spec = mechanism(name)
+    spec = mechanism_spec(name)
     state = initial_state(spec)
     assert {id(parameter) for group in state.optimizer.param_groups for parameter in group["params"]} == {
         id(parameter) for parameter in online_parameters(state) if parameter.requires_grad
@@ -156,7 +156,7 @@ def test_learning_rate_multipliers_affect_only_their_head() -> None:
     """Check that lambda (Tables 21 and 22) scales only the predictor's learning rate, and mu only the projector's."""
     moves = {}
     for name in ("plain", "multipliers"):
-        spec = mechanism("multipliers")
+        spec = mechanism_spec("multipliers")
         if name == "plain":
             optimizer = replace(spec.optimizer, predictor_multiplier=1.0, projector_multiplier=1.0)
             spec = replace(spec, optimizer=optimizer)

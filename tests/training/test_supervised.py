@@ -16,7 +16,7 @@ from harness.models.heads import build_classifier
 from harness.models.norm import BATCH_STATISTICS, find_batch_norms, update_running_stats
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
-from tests.support.runs.small_pretrainings import supervised
+from tests.support.runs.small_pretrainings import supervised_spec
 
 CPU = torch.device("cpu")
 
@@ -24,7 +24,7 @@ CPU = torch.device("cpu")
 @pytest.fixture
 def task(digits: Dataset) -> Iterator[Pretraining]:
     """Return a supervised training with updates of 64 images, whose halves have separate batch-norm statistics."""
-    made = Pretraining(supervised(update=64, statistics=32, epochs=2), digits, Ranks.join(64, 32))
+    made = Pretraining(supervised_spec(update=64, statistics=32, epochs=2), digits, Ranks.join(64, 32))
     yield made
     made.close()
 

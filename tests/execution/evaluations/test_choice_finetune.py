@@ -30,7 +30,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 CPU = torch.device("cpu")
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
@@ -274,7 +274,7 @@ def choose(_rank: int, here: Cell, data: Path) -> dict[str, float]:
 def test_a_choice_on_two_ranks(cell: Callable[[], Cell], several: Path) -> None:
     """Check that retraining and testing on two ranks give the same results as on one rank."""
     one, two = cell(), cell()
-    found = on_two_ranks(choose, two, several)
+    found = run_on_two_ranks(choose, two, several)
     alone = one.choose(several)
     assert found == [pytest.approx(alone.results, rel=1e-9)] * 2
     for (step, ours), (same, theirs) in zip(two.curve(), one.curve(), strict=True):

@@ -33,8 +33,8 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
-from tests.support.ranks import on_two_ranks
-from tests.support.runs.task_checks import same
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.task_checks import bitwise_equal
 
 pytestmark = pytest.mark.usefixtures("kept_checkpoints")
 UPDATES, BATCH = 17, 64
@@ -115,7 +115,7 @@ def check(runs: RunsFolder, spec: LinearSpec, alone: Callable[[LinearSpec], Reco
     assert expected is not None
     assert told(found) == told(expected)
     assert spooled(runs, found.key) == spooled(other, found.key)
-    assert same(layers(runs, found.key), layers(other, found.key))
+    assert bitwise_equal(layers(runs, found.key), layers(other, found.key))
     assert not list(runs.attempt_folder(found.key).glob("*lease*")), "the lease must be released"
 
 
@@ -190,7 +190,7 @@ def test_three_evaluations_on_two_ranks(
     for spec in specs:
         put(runs, spec)
         put(other, spec)
-    on_two_ranks(rank_main, place, specs)
+    run_on_two_ranks(rank_main, place, specs)
     for spec in (plain, clipped):
         check(runs, spec, lambda spec: other.read(run_key(spec)))
     states = [getattr(runs.read(run_key(spec)), "state", None) for spec in specs]

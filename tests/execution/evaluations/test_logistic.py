@@ -30,7 +30,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.processes import Child
-from tests.support.runs.logistic_evaluations import spec_of
+from tests.support.runs.logistic_evaluations import logistic_spec
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
@@ -38,7 +38,7 @@ SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, no
 
 def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: int = 3) -> LogisticSpec:
     """Return the spec of a logistic regression on features of 16-pixel images, with few regularisation strengths."""
-    return spec_of(dataset, DATASETS[dataset], subject, RegularisationRange(count=count, low=1e-1, high=1e3))
+    return logistic_spec(dataset, DATASETS[dataset], subject, RegularisationRange(count=count, low=1e-1, high=1e3))
 
 
 def ended(runs: RunsFolder, place: RunContext, spec: LogisticSpec) -> Record:

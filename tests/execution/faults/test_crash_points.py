@@ -32,8 +32,8 @@ from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
-from tests.support.ranks import quick_start
-from tests.support.runs.small_pretrainings import BYOL, pretrain
+from tests.support.ranks import preloaded_process_context
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 OPERATIONS = ("fsync", "replace", "rename", "link", "unlink", "mkdir", "rmdir")
@@ -140,7 +140,7 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
 @pytest.fixture(scope="module")
 def process() -> Iterator[Pool]:
     """Return a process that can be forked, unlike that of the tests, in which earlier tests have started threads."""
-    with quick_start().Pool(1) as pool:
+    with preloaded_process_context().Pool(1) as pool:
         yield pool
 
 
@@ -154,7 +154,7 @@ def process() -> Iterator[Pool]:
 @pytest.mark.parametrize("how", MOMENTS)
 def test_no_crash_changes_a_result(how: str, stride: int, tiny: Tiny, place: RunContext, process: Pool) -> None:
     """Check that results, curves and weights are the same to the bit, at whichever operation the process has died."""
-    subject = pretrain(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
+    subject = pretrain_spec(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
     specs = subject, replace(tiny[1], subject=run_key(subject), batch=BATCH)
     first = MOMENTS.index(how) * stride // len(MOMENTS)  # the three samples have no point in common
     counts = process.apply(try_points, (specs, replace(place, checkpoint_seconds=0.0), how, first, stride))

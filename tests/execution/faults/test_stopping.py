@@ -28,7 +28,7 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.processes import Child
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 UPDATES, SEEN = 40, 5
@@ -115,7 +115,7 @@ def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny,
     key, stop = write_spec(runs, spec), tmp_path / "stop"
     stop.touch()
     place = replace(place, stop=str(stop), checkpoint_seconds=3600.0)
-    told = on_two_ranks(rank_main, place, key)
+    told = run_on_two_ranks(rank_main, place, key)
     assert told[0] == "Stopped"
     assert told[1] != "Stopped"
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]

@@ -26,7 +26,7 @@ CPU = torch.device("cpu")
 STRENGTHS = RegularisationRange(count=4, low=1e-2, high=1e4)
 
 
-def spec_of(
+def logistic_spec(
     dataset: str, facts: DatasetFacts, subject: str = "subject", strengths: RegularisationRange = STRENGTHS
 ) -> LogisticSpec:
     """Return an evaluation by the paper's protocol, but with images of 16 pixels and few regularisation strengths."""
@@ -43,13 +43,13 @@ def spec_of(
     )
 
 
-def encoder() -> ResNet:
+def untrained_encoder() -> ResNet:
     """Return an untrained encoder."""
     torch.manual_seed(0)
     return ResNet("resnet_tiny", 1, "batch")
 
 
-class Told:
+class StoppingObserver:
     """An observer that records reports, and stops the evaluation at the `stop_at`-th call of `stopping`."""
 
     def __init__(self, stop_at: int | None = None) -> None:
@@ -76,7 +76,7 @@ class Told:
         return self.looks == self.stop_at
 
 
-class Counted:
+class CountingSolver:
     """Wraps a solver and records the number of images and of regularisation strengths in each call."""
 
     def __init__(self, solver: Solver = fit_path_sklearn) -> None:
@@ -90,13 +90,17 @@ class Counted:
         return self.solver(values, labels, classes, strengths)
 
 
-def evaluation(
-    dataset: Dataset, folder: Path, solver: Solver = fit_path_sklearn, told: Told | None = None, **changes: Any
+def logistic_evaluation(
+    dataset: Dataset,
+    folder: Path,
+    solver: Solver = fit_path_sklearn,
+    told: StoppingObserver | None = None,
+    **changes: Any,
 ) -> LogisticEvaluation:
     """Return the evaluation of an untrained encoder, whose cached features are below `folder`."""
-    told = told or Told()
-    net = changes.pop("net", None) or encoder()
+    told = told or StoppingObserver()
+    net = changes.pop("net", None) or untrained_encoder()
     ranks = Ranks.split(world_and_rank()[0])
     store = FeatureCache(folder / "features", net, dataset, 16, ranks, told.note)
-    spec = replace(spec_of(dataset.manifest.dataset, dataset.facts), **changes)
+    spec = replace(logistic_spec(dataset.manifest.dataset, dataset.facts), **changes)
     return LogisticEvaluation(spec, store, solver, told)

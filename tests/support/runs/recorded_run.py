@@ -10,13 +10,13 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 
 
-class Ranked(loop.Task, Protocol):
+class TaskWithRanks(loop.Task, Protocol):
     """A training task whose attribute `ranks` describes its processes."""
 
     ranks: Ranks
 
 
-class Told:
+class RecordingObserver:
     """An observer that records the reports of the training loop."""
 
     def __init__(self) -> None:
@@ -35,16 +35,16 @@ class Told:
         return False
 
 
-def run(task: Ranked, folder: Path) -> Told:
+def run_and_record(task: TaskWithRanks, folder: Path) -> RecordingObserver:
     """Run a task to its end with a checkpoint after every update, and return its reports."""
-    told = Told()
+    observer = RecordingObserver()
     loop.train_to_end(
         loop.Training(
             task,
             checkpoints=Checkpoints(folder),
-            observer=told,
+            observer=observer,
             cadence=loop.Cadence(checkpoint_seconds=0.0, checkpoint_share=1e9),
             ranks=task.ranks,
         )
     )
-    return told
+    return observer

@@ -45,7 +45,7 @@ VIEW = ViewSpec(
 
 
 # Variants of pretraining, as changes to the objective, the model and the optimizer.
-STOPPED: dict[str, Any] = {**BYOL, "target": "stop_gradient", "tau_base": None}
+STOP_GRADIENT: dict[str, Any] = {**BYOL, "target": "stop_gradient", "tau_base": None}
 ADAM: dict[str, Any] = {"name": "adam", "base_lr": 1e-3, "trust": None}
 MECHANISMS: dict[str, tuple[dict[str, Any], dict[str, Any], dict[str, Any]]] = {
     "layer": ({**BYOL, "normalization": "layer"}, {}, {}),
@@ -55,23 +55,27 @@ MECHANISMS: dict[str, tuple[dict[str, Any], dict[str, Any], dict[str, Any]]] = {
     "raft": ({**BYOL, "name": "align", "cross_model": -1.0}, {}, ADAM),
     "byol'": ({**BYOL, "name": "align", "cross_model": 1.0}, {"predictor": (16,), "predictor_start": "identity"}, ADAM),
     "tangential": ({**BYOL, "tangential": True}, {}, {}),
-    "least squares": ({**STOPPED, "predictor_fit": "least_squares"}, {"projector": (32, 4), "predictor": None}, {}),
+    "least squares": (
+        {**STOP_GRADIENT, "predictor_fit": "least_squares"},
+        {"projector": (32, 4), "predictor": None},
+        {},
+    ),
     "original simclr": ({**SIMCLR, "scaled": False}, {"output_norm": True}, {}),
     "group norm": (BYOL, {"norm": "group"}, {}),
-    "multipliers": (STOPPED, {}, {"predictor_multiplier": 10.0, "projector_multiplier": 2.0}),
-    "frozen predictor": (STOPPED, {}, {"predictor_multiplier": 0.0}),
+    "multipliers": (STOP_GRADIENT, {}, {"predictor_multiplier": 10.0, "projector_multiplier": 2.0}),
+    "frozen predictor": (STOP_GRADIENT, {}, {"predictor_multiplier": 0.0}),
     "small weights": (BYOL, {"initial_scale": 0.1}, {}),
 }
 
 
-def mechanism(name: str, **how: Any) -> PretrainSpec:
+def mechanism_spec(name: str, **how: Any) -> PretrainSpec:
     """Return a pretraining with one of the variants in `MECHANISMS`."""
     objective, model, optimizer = MECHANISMS[name]
-    spec = pretrain(objective, **how)
+    spec = pretrain_spec(objective, **how)
     return replace(spec, model=replace(spec.model, **model), optimizer=replace(spec.optimizer, **optimizer))
 
 
-def pretrain(
+def pretrain_spec(
     objective: dict[str, Any], *, update: int = 8, statistics: int = 8, epochs: int = 2, precision: Any = None
 ) -> PretrainSpec:
     """Return a pretraining of the smallest encoder on the dataset `digits`.
@@ -104,9 +108,9 @@ def pretrain(
     )
 
 
-def supervised(**how: Any) -> PretrainSpec:
+def supervised_spec(**how: Any) -> PretrainSpec:
     """Return a supervised pretraining with SGD."""
-    spec = pretrain(SUPERVISED, **how)
+    spec = pretrain_spec(SUPERVISED, **how)
     return replace(spec, optimizer=replace(spec.optimizer, name="sgd", weight_decay=1e-2, trust=None))
 
 
@@ -123,7 +127,7 @@ def online_parameters(state: TrainingState) -> list[Tensor]:
     return [parameter for name, parameter in state.method.named_parameters() if not name.startswith("target.")]
 
 
-def noise(positions: int, seed: int = 0) -> tuple[Tensor, Tensor]:
+def noise_views(positions: int, seed: int = 0) -> tuple[Tensor, Tensor]:
     """Return two batches of random noise, which serve as the two views of `positions` images."""
     generator = torch.Generator().manual_seed(seed)
     first, second = torch.randn(2, positions, 3, SIZE, SIZE, generator=generator, dtype=torch.get_default_dtype())

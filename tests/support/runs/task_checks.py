@@ -9,18 +9,20 @@ from typing import Any
 import pytest
 import torch
 
-from tests.support.ranks import on_two_ranks
-from tests.support.runs.recorded_run import run
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.recorded_run import run_and_record
 
 
-def resumes(begin: Callable[[], Any], end: Callable[[Any, Path], Any], folder: Path, stops: tuple[int, ...]) -> None:
+def assert_resumes_exactly(
+    begin: Callable[[], Any], end: Callable[[Any, Path], Any], folder: Path, stops: tuple[int, ...]
+) -> None:
     """Check that a training that is stopped and resumed gives exactly the results of an undisturbed training.
 
     The training is stopped before each update in `stops`, in separate attempts. `end` gets the task and its folder, and
     returns the task's score.
     """
     whole = begin()
-    told = run(whole, folder / "whole").reports
+    told = run_and_record(whole, folder / "whole").reports
     score, network = end(whole, folder / "whole"), whole.network.state_dict()
     assert list(told) == list(range(1, whole.total + 1))
     whole.close()
@@ -29,10 +31,10 @@ def resumes(begin: Callable[[], Any], end: Callable[[Any, Path], Any], folder: P
         here, cut = folder / f"cut{stop}", begin()
         _stop(cut, stop)
         with pytest.raises(InterruptedError):
-            run(cut, here)
+            run_and_record(cut, here)
         cut.close()
         again = begin()
-        assert run(again, here).reports == {step: report for step, report in told.items() if step > stop}
+        assert run_and_record(again, here).reports == {step: report for step, report in told.items() if step > stop}
         found = again.network.state_dict()
         assert found.keys() == network.keys()
         assert all(torch.equal(found[name], value) for name, value in network.items())
@@ -52,7 +54,7 @@ def _stop(task: Any, stop: int) -> None:
     task.update = update
 
 
-def updated(
+def results_after_two_updates(
     task: Any, end: Callable[[Any], dict[str, float]], change: Callable[[Any], None] = lambda _batch: None
 ) -> dict[str, Any]:
     """Make two updates on batches altered by `change`, and return diagnostics, scores and the network's state."""
@@ -64,12 +66,14 @@ def updated(
     return found
 
 
-def same_on_two_ranks(work: Callable[..., dict[str, Any]], folder: Path, *given: Any, exact: float = 1e-8) -> None:
+def assert_same_on_two_ranks(
+    work: Callable[..., dict[str, Any]], folder: Path, *given: Any, exact: float = 1e-8
+) -> None:
     """Check that a training on two ranks gives the same results as in one process, in float64.
 
     `work`, a module-level function, is called with `given` and a folder.
     """
-    ranks = on_two_ranks(_in_float64, folder, work, given)
+    ranks = run_on_two_ranks(_in_float64, folder, work, given)
     alone = work(*given, folder / "alone")
     for found in ranks:
         assert found.keys() == alone.keys()
@@ -86,12 +90,12 @@ def _in_float64(
     return work(*given, folder / "two")
 
 
-def same(a: Any, b: Any) -> bool:
+def bitwise_equal(a: Any, b: Any) -> bool:
     """Return whether two values are equal; tensors inside these values must be equal bit for bit."""
     if isinstance(a, torch.Tensor):
         return torch.equal(a, b)
     if isinstance(a, dict):
-        return a.keys() == b.keys() and all(same(a[key], b[key]) for key in a)
+        return a.keys() == b.keys() and all(bitwise_equal(a[key], b[key]) for key in a)
     if isinstance(a, list | tuple):
-        return len(a) == len(b) and all(same(x, y) for x, y in zip(a, b, strict=True))
+        return len(a) == len(b) and all(bitwise_equal(x, y) for x, y in zip(a, b, strict=True))
     return bool(a == b)

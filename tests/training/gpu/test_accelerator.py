@@ -27,21 +27,25 @@ from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.ranks import on_two_ranks
+from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import (
     BYOL,
     MECHANISMS,
     SIMCLR,
     SIZE,
     initial_state,
-    mechanism,
-    noise,
-    pretrain,
-    supervised,
+    mechanism_spec,
+    noise_views,
+    pretrain_spec,
+    supervised_spec,
 )
 
 CPU = torch.device("cpu")
-SPECS = {"byol": pretrain(BYOL), "simclr": pretrain(SIMCLR), **{name: mechanism(name) for name in MECHANISMS}}
+SPECS = {
+    "byol": pretrain_spec(BYOL),
+    "simclr": pretrain_spec(SIMCLR),
+    **{name: mechanism_spec(name) for name in MECHANISMS},
+}
 mechanisms = pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.slow] * (name in MECHANISMS)) for name in SPECS]
 )
@@ -73,7 +77,7 @@ def test_several_arrays_are_copied_in_one_transfer(accelerator: ModuleType) -> N
 def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple[TrainingState, list[float]]:
     """Return a pretraining's state after some updates, and the losses of these updates."""
     state = initial_state(spec, device)
-    first, second = (view.to(device).split(8) for view in noise(8 * updates))
+    first, second = (view.to(device).split(8) for view in noise_views(8 * updates))
     losses = []
     for step in range(updates):
         loss, _ = train_step(state, [(first[step], second[step])])
@@ -111,9 +115,9 @@ def test_the_host_does_not_wait_for_an_update(accelerator: ModuleType, name: str
     assert saved is not None
     resumed = initial_state(SPECS[name], accelerator.DEVICE)
     resumed.load_state_dict(saved[1])
-    first, second = (view.to(accelerator.DEVICE) for view in noise(8))
+    first, second = (view.to(accelerator.DEVICE) for view in noise_views(8))
     for state, way in ((begun, nullcontext()), (resumed, nullcontext()), (begun, as_compiled(begun))):
-        with way, accelerator.host_waits() as waits:
+        with way, accelerator.count_host_waits() as waits:
             train_step(state, [(first, second)])
         assert not waits
 
@@ -124,12 +128,12 @@ def _waits_of_a_rank(_rank: int) -> dict[str, dict[str, int]]:
 
     found = {}
     for (name, objective), statistics in itertools.product({"byol": BYOL, "simclr": SIMCLR}.items(), (8, 4, 2)):
-        spec = pretrain(objective, update=8, statistics=statistics)
+        spec = pretrain_spec(objective, update=8, statistics=statistics)
         state = initial_state(spec, accelerator.DEVICE)
         shape = (2, state.ranks.plan.groups_per_rank, state.ranks.plan.microbatch, 3, SIZE, SIZE)
         views = list(zip(*torch.randn(shape).to(accelerator.DEVICE), strict=True))
         for way, compiled in {"plain": nullcontext(), "as compiled": as_compiled(state)}.items():
-            with compiled, accelerator.host_waits() as waits:
+            with compiled, accelerator.count_host_waits() as waits:
                 train_step(state, views)
             found[f"{name}, {statistics}, {way}"] = dict(waits)
     return found
@@ -139,7 +143,7 @@ def _waits_of_a_rank(_rank: int) -> dict[str, dict[str, int]]:
 @pytest.mark.usefixtures("accelerator")
 def test_two_ranks_do_not_wait() -> None:
     """Check that neither of two ranks waits for the device, however many images share batch-norm statistics."""
-    for found in on_two_ranks(_waits_of_a_rank, accelerator=True):
+    for found in run_on_two_ranks(_waits_of_a_rank, accelerator=True):
         assert len(found) == 12
         assert not any(found.values()), found
 
@@ -147,7 +151,7 @@ def test_two_ranks_do_not_wait() -> None:
 def test_blocking_copies_are_counted(accelerator: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the simulation counts exactly those copies for which the CPU would have to wait for a GPU."""
     monkeypatch.setattr(accelerator, "HARNESS", "/tests/")
-    with accelerator.host_waits() as waits:
+    with accelerator.count_host_waits() as waits:
         locked = allocate_host_tensor((3,), torch.float32).fill_(1)
         there = locked.to(accelerator.DEVICE, non_blocking=True)
         copy_arrays_to_device({"a": np.arange(3)}, accelerator.DEVICE)
@@ -170,7 +174,7 @@ def test_whole_updates_do_not_wait(accelerator: ModuleType, name: str, digits: D
     task = task_named(name, digits, accelerator.DEVICE)
     batches = task.feed(0)
     task.update(0, next(batches))  # the first update also copies constants to the device
-    with accelerator.host_waits() as waits:
+    with accelerator.count_host_waits() as waits:
         task.update(1, next(batches))
     assert not waits
     task.close()
@@ -182,4 +186,6 @@ def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
         spec = expand_table("5b", "laptop", 1, "byol").members[0].evaluation
         assert isinstance(spec, LinearSpec)
         return LinearEvaluation(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
-    return Pretraining(pretrain(BYOL) if name == "pretrain" else supervised(), digits, Ranks.join(8, 8, device))
+    return Pretraining(
+        pretrain_spec(BYOL) if name == "pretrain" else supervised_spec(), digits, Ranks.join(8, 8, device)
+    )

@@ -14,10 +14,22 @@ from harness.training import precision
 from harness.training.precision import prepare_device
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import BYOL, MECHANISMS, SIMCLR, initial_state, mechanism, noise, pretrain
+from tests.support.runs.small_pretrainings import (
+    BYOL,
+    MECHANISMS,
+    SIMCLR,
+    initial_state,
+    mechanism_spec,
+    noise_views,
+    pretrain_spec,
+)
 
 CPU = torch.device("cpu")
-SPECS = {"byol": pretrain(BYOL), "simclr": pretrain(SIMCLR), **{name: mechanism(name) for name in MECHANISMS}}
+SPECS = {
+    "byol": pretrain_spec(BYOL),
+    "simclr": pretrain_spec(SIMCLR),
+    **{name: mechanism_spec(name) for name in MECHANISMS},
+}
 # Tolerances for bfloat16, which keeps 8 bits; batch-norm statistics over only 8 images amplify its rounding errors. In
 # the worst case, the loss in bfloat16 differs by 6 % from that in float32, and the two gradients have a cosine
 # similarity of 0.956.
@@ -26,7 +38,7 @@ LOSS, DIRECTION = 0.1, 0.93
 
 def loss_and_gradient(state: TrainingState) -> tuple[Tensor, Tensor]:
     """Return the loss and the gradient of eight images that share batch-norm statistics."""
-    first, second = (view.float() for view in noise(8))
+    first, second = (view.float() for view in noise_views(8))
     loss, _ = state.method.loss(first, second)
     found = torch.autograd.grad(loss, state.trained_parameters(), allow_unused=True)
     return loss.detach(), torch.cat([gradient.flatten() for gradient in found if gradient is not None])
@@ -50,7 +62,7 @@ def test_weights_stay_in_float32() -> None:
     state = initial_state(spec)
     seen: set[torch.dtype] = set()
     state.method.online.encoder.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
-    first, second = (view.float() for view in noise(8))
+    first, second = (view.float() for view in noise_views(8))
     train_step(state, [(first, second)])
     assert seen == {torch.bfloat16}
     kept = [*state.trained_parameters(), *(buffer for network in state.networks for buffer in network.buffers())]

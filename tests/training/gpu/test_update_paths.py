@@ -22,8 +22,8 @@ from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.precision import autocast_networks, parameter_dtype
 from harness.training.step import train_step
-from tests.support.ranks import on_two_ranks
-from tests.support.runs.small_pretrainings import BYOL, IMAGES, initial_state, noise, pretrain
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, IMAGES, initial_state, noise_views, pretrain_spec
 
 CPU = torch.device("cpu")
 UPDATES, BATCH, TOLERANCE = 50, 16, 1e-10
@@ -49,7 +49,7 @@ GRADIENT, ALONG, LOSS, STATISTICS = 0.2, 0.02, 5e-3, 5e-4
 def declared(statistics: int, precision: Precision = "float64", batch: int = BATCH) -> PretrainSpec:
     """Return the spec of a BYOL pretraining with enough epochs for all updates."""
     epochs = -(-UPDATES * batch // IMAGES)
-    return pretrain(BYOL, update=batch, statistics=statistics, epochs=epochs, precision=precision)
+    return pretrain_spec(BYOL, update=batch, statistics=statistics, epochs=epochs, precision=precision)
 
 
 class PlainNorm(nn.Module):
@@ -130,7 +130,7 @@ class Reference:
         self.networks = self.online, self.predictor, self.target = [plainly(network) for network in state.networks]
         self.trained = [*self.online.parameters(), *self.predictor.parameters()]
         self.momenta = [torch.zeros_like(w) for w in self.trained]
-        self.views = [view.to(parameter_dtype(precision)) for view in noise(batch * UPDATES)]
+        self.views = [view.to(parameter_dtype(precision)) for view in noise_views(batch * UPDATES)]
 
     @property
     def state(self) -> list[Tensor]:
@@ -216,7 +216,7 @@ class Ours:
             compile_networks(state)
         for weight in state.trained_parameters():
             state.optimizer.state[weight]["momentum"] = torch.zeros_like(weight)
-        self._views = [view.to(parameter_dtype(precision)) for view in noise(batch * UPDATES)]
+        self._views = [view.to(parameter_dtype(precision)) for view in noise_views(batch * UPDATES)]
 
     @property
     def state(self) -> list[Tensor]:
@@ -330,7 +330,7 @@ def _work(_rank: int, way: str, shapes: Sequence[tuple[int, int]]) -> list[Tenso
 )
 def test_updates_on_two_processes(way: str, shapes: Sequence[tuple[int, int]]) -> None:
     """Check updates on two processes that compute batch-norm statistics together or separately."""
-    for found in on_two_ranks(_work, way, shapes):
+    for found in run_on_two_ranks(_work, way, shapes):
         for (batch, statistics), state in zip(shapes, found, strict=True):
             torch.testing.assert_close(state, reference(statistics, batch)[0], rtol=TOLERANCE, atol=TOLERANCE)
 
@@ -346,6 +346,6 @@ def _single(_rank: int, way: str, precision: Precision, starts: dict[int, Tensor
 def test_updates_on_two_processes_in_lower_precision(way: str, precision: Precision) -> None:
     """Check lower-precision updates on two processes that compute batch-norm statistics together or separately."""
     starts = {statistics: reference(statistics)[1] for statistics in (BATCH, BATCH // 2)}
-    for found in on_two_ranks(_single, way, precision, starts):
+    for found in run_on_two_ranks(_single, way, precision, starts):
         for statistics, results in found.items():
             assert_near(results, statistics, precision)
