@@ -31,6 +31,6 @@ def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
         Fault("files", 0.7, 2.0),
         Fault("disk", 0.8, 2.0),
     ]
-    chaos.suffer(0, faults)
+    chaos.run_with_faults(0, faults)
     assert sum("of the updates are made: " in line for line in said) == len(faults)
     assert said[-1] == "seed 0: 9 faults survived"

@@ -74,13 +74,13 @@ class Chaos:
         told = f"{len(self._updates)} runs, {sum(self._updates.values())} updates"
         say(f"undisturbed: {told} in {time.monotonic() - began:.1f} s")
 
-    def suffer(self, seed: int, faults: Sequence[Fault], rival: bool = False) -> None:
+    def run_with_faults(self, seed: int, faults: Sequence[Fault], rival: bool = False) -> None:
         """Repeat the sweep with these faults; raise AssertionError if any result differs or a file is left over."""
         self._say(f"seed {seed}: {', '.join(map(str, faults))}")
         checkout, draw = self._checkout(f"seed-{seed}"), random.Random(seed)
         with Disturbed(checkout, self._updates, self._say, self._data, rival) as disturbed:
             for fault in faults:
-                disturbed.suffer(fault, draw)
+                disturbed.inject(fault, draw)
             disturbed.end()
             check(checkout, self._quiet, disturbed.uri, self._say)
         self._say(f"seed {seed}: {len(faults)} faults survived")
@@ -105,7 +105,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="harness-chaos-", ignore_cleanup_errors=True) as scratch:
         chaos = Chaos(chosen.keep or Path(scratch), _say)
         for seed in chosen.seed:
-            chaos.suffer(seed, drawn(seed), rival=True)
+            chaos.run_with_faults(seed, drawn(seed), rival=True)
     return 0
 
 

@@ -99,7 +99,7 @@ class Disturbed:
         self._pool.shutdown()
         self._servers.close()
 
-    def suffer(self, fault: Fault, draw: random.Random) -> None:
+    def inject(self, fault: Fault, draw: random.Random) -> None:
         """Cause the fault as soon as the sweep has made the stated fraction of its updates."""
         self._until(lambda: self._share() >= fault.share)
         share = self._share()
