@@ -140,13 +140,13 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
     sync_runs(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=print_warning)
     rows, settings = [], []
     for expansion in expansions:
-        members = {(member.cell, member.seed): member for member in expansion.members}
+        replicates = {(replicate.cell, replicate.seed): replicate for replicate in expansion.replicates}
         collected = collect_results(expansion, LiveResults(store, runs))
         tested = _cells_with_test_results(expansion, collected)
         for cell, seed_results in collected.items():
             for result in seed_results:
                 rows.append({"table": expansion.name, "cell": cell, **_result_columns(result, cell in tested)})
-                settings.append(_setting_columns(members[cell, result.seed]))
+                settings.append(_setting_columns(replicates[cell, result.seed]))
     return pd.DataFrame(rows).join(pd.DataFrame(settings))
 
 
@@ -169,9 +169,9 @@ def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
     return {"seed": result.seed, "state": result.state, **keys, **metrics}
 
 
-def _setting_columns(member: CellReplicate) -> dict[str, Any]:
+def _setting_columns(replicate: CellReplicate) -> dict[str, Any]:
     """Return all settings except the seed, with tuples in place of lists, which pandas could not group or count."""
-    settings = {name: value for name, value in member.settings.items() if name != "seed"}
+    settings = {name: value for name, value in replicate.settings.items() if name != "seed"}
     return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
 
 
@@ -190,7 +190,7 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
     runs, address = read_site().runs, address_with_seed(address, seed)
     keys = [resolve_run_key(address, profile, runs)]
     if ":" in address:
-        keys.append(resolve_cell(address, profile).members[0].evaluation_key)
+        keys.append(resolve_cell(address, profile).replicates[0].evaluation_key)
     points = [
         point for key in dict.fromkeys(keys) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
     ]

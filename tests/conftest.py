@@ -223,7 +223,9 @@ def two_cells() -> ExpandedTable:
     """Return two cells of Table 5b and the untrained encoder with one seed: two pretrainings and three evaluations."""
     whole = expand_table("5b", "laptop", seeds=1)
     kept = ("byol", "simclr", "untrained")
-    return replace(whole, cells=kept, members=tuple(member for member in whole.members if member.cell in kept))
+    return replace(
+        whole, cells=kept, replicates=tuple(replicate for replicate in whole.replicates if replicate.cell in kept)
+    )
 
 
 @pytest.fixture
@@ -251,11 +253,11 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="session")
 def tiny() -> tuple[PretrainSpec, LinearSpec]:
     """Return a BYOL pretraining (20 updates) and its linear evaluation (17 updates), both with 64 images per update."""
-    member = expand_table("5b", "laptop", seeds=1, cell="byol").members[0]
-    assert isinstance(member.subject, PretrainSpec)
+    replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
+    assert isinstance(replicate.subject, PretrainSpec)
     shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
-    subject = replace(member.subject, schedule=replace(member.subject.schedule, **shape))
-    return subject, replace(member.evaluation, subject=run_key(subject), epochs=1, batch=64)
+    subject = replace(replicate.subject, schedule=replace(replicate.subject.schedule, **shape))
+    return subject, replace(replicate.evaluation, subject=run_key(subject), epochs=1, batch=64)
 
 
 @pytest.fixture

@@ -152,10 +152,10 @@ def finish_runs(home: Path, names: Sequence[str], profile: str) -> int:
     runs = RunsFolder(home / "runs")
     known = runs.read(EVALUATION)
     assert known is not None
-    for member in expand_table(names[0], profile).members:
-        tau = member.pretraining.objective.tau_base if member.pretraining else 0.0
+    for replicate in expand_table(names[0], profile).replicates:
+        tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
         selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
-        for key, spec in member.specs.items():
+        for key, spec in replicate.specs.items():
             runs.write(replace(known, key=key, kind=spec.kind, spec=to_json_value(spec), selection=selection))
     return 0
 

@@ -135,7 +135,7 @@ def test_errors_in_yaml_files(fails: Fails, checkout: Path, verb: str, wrong: tu
 
 def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that commands say how to repair a damaged `record.json` of a run, and continue with the other runs."""
-    key = expand_table("5b", "laptop").members[0].subject_key
+    key = expand_table("5b", "laptop").replicates[0].subject_key
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
     path.write_text("{")
@@ -151,7 +151,7 @@ def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
     """Check the message for a run's folder that this user may not read: it says what the folder's owner can do."""
-    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").members[0].subject_key
+    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").replicates[0].subject_key
     folder.mkdir(parents=True)
     forbid(folder)
     complaint = f"{folder / 'record.json'} cannot be read by this user; ask its owner to run `chmod -R a+rX {folder}`"
@@ -208,12 +208,12 @@ def test_several_cell_options_are_combined(verb: str) -> None:
 def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     """Check that the JSON of `harness plan` has the state and cost of each run and marks finished runs."""
     expansion = expand_table("5b", "laptop", 1, "byol")
-    (member,) = expansion.members
+    (replicate,) = expansion.replicates
     record = Record(
-        key=member.subject_key,
+        key=replicate.subject_key,
         kind="pretrain",
         state="done",
-        spec=to_json_value(member.subject),
+        spec=to_json_value(replicate.subject),
         commit="",
         environment={},
         started_unix_s=1.0,
@@ -222,8 +222,8 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     planned = _json(capsys, "plan", "5b", "--seeds", "1", "--cell", "byol", "--json")
     assert (planned["profile"], planned["shared"]) == ("laptop", 0)
     assert [(run["key"], run["kind"], run["state"]) for run in planned["runs"]] == [
-        (member.subject_key, "pretrain", "done"),
-        (member.evaluation_key, "linear", "missing"),
+        (replicate.subject_key, "pretrain", "done"),
+        (replicate.evaluation_key, "linear", "missing"),
     ]
     assert all(run["flops"] > 0 and run["gpu_hours"] > 0 and run["disk_bytes"] > 0 for run in planned["runs"])
     assert [run["cells"] for run in planned["runs"]] == [["table5b:byol"]] * 2

@@ -39,11 +39,11 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
     expansion = expand_table(tables[0], profile, None, rest[0], also=(seed,))
-    members = tuple(member for member in expansion.members if member.seed == seed)
-    if not members:
-        known = ", ".join(str(member.seed) for member in expansion.members)
+    replicates = tuple(replicate for replicate in expansion.replicates if replicate.seed == seed)
+    if not replicates:
+        known = ", ".join(str(replicate.seed) for replicate in expansion.replicates)
         raise ConfigError(f"'{address}': the seeds of this cell are {known}")
-    return replace(expansion, members=members)
+    return replace(expansion, replicates=replicates)
 
 
 def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
@@ -53,7 +53,7 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     seed, use the first seed.
     """
     if ":" in address:
-        return resolve_cell(address, profile).members[0].subject_key
+        return resolve_cell(address, profile).replicates[0].subject_key
     matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
     if address in matches:
         return address

@@ -57,12 +57,12 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     from harness.interop import exporting  # noqa: PLC0415  # imports torch
     from harness.reporting.cards import render_model_card  # noqa: PLC0415  # imports jinja2
 
-    (chosen, *_) = resolve_cell(address, profile).members
+    (chosen, *_) = resolve_cell(address, profile).replicates
     if chosen.pretraining is None:
         raise ConfigError(f"{address} was not trained here, but imported or not trained at all; publish another cell")
     cell = resolve_cell(":".join(address.split(":")[:2]), profile)
-    members = {member.seed: member for member in (*cell.members, chosen)}
-    cell = replace(cell, members=tuple(members.values()))
+    replicates = {replicate.seed: replicate for replicate in (*cell.replicates, chosen)}
+    cell = replace(cell, replicates=tuple(replicates.values()))
     site = read_site()
     results = read_results_without_sync(plan_runs([cell], profile, site, measured=False), site)
     facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)

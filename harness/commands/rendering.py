@@ -173,7 +173,9 @@ def build_tables(
 
 def _cells_using(expansion: ExpandedTable, runs: frozenset[str]) -> tuple[str, ...]:
     """Return the ids of the cells that use at least one of the given runs."""
-    return tuple(dict.fromkeys(member.cell for member in expansion.members if not runs.isdisjoint(member.keys)))
+    return tuple(
+        dict.fromkeys(replicate.cell for replicate in expansion.replicates if not runs.isdisjoint(replicate.keys))
+    )
 
 
 def _with_agreement(table: Table, claims: Sequence[Claim]) -> Table:

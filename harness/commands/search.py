@@ -180,8 +180,8 @@ def _check_metric_is_reported(declared: SweepFile, document: SweepDocument, prof
     search = _search_settings(declared)
     if (search.scheduler, search.algorithm) == ("none", "random"):
         return
-    for member in expand_table_file(*sweep_to_table(declared, document), profile).members:
-        used = member.pretraining
+    for replicate in expand_table_file(*sweep_to_table(declared, document), profile).replicates:
+        used = replicate.pretraining
         if used and (used.objective.name == "supervised" or DATASETS[used.data.dataset].record != "class"):
             problem = "a search compares trainings by their nearest neighbours on held-out images, which this one lacks"
             raise ConfigError(f"{declared.recipe} on {used.data.dataset}: {problem}", "add --scheduler none")
@@ -196,7 +196,11 @@ def _add_trials(name: str, profile: str) -> bool:
     """Add the combinations that a search tries next, which may depend on the results; return False if it has ended."""
     declared, document = read_sweep(sweep_file_path(name))
     tried, runs = list(sweep_combinations(declared, document)), read_site().runs
-    keys = [member.subject_key for member in expand_table(name, profile).members if member.cell != UNTRAINED_CELL]
+    keys = [
+        replicate.subject_key
+        for replicate in expand_table(name, profile).replicates
+        if replicate.cell != UNTRAINED_CELL
+    ]
     scores = [read_accuracies(runs, key, _search_settings(declared)) for key in keys]
     scored = list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
     if new := _next_trials(declared, document, scored, profile):

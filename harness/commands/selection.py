@@ -101,5 +101,5 @@ def filter_cells(expansions: Sequence[ExpandedTable], patterns: Sequence[str]) -
 
 
 def _with_cells(expansion: ExpandedTable, cells: set[str]) -> ExpandedTable:
-    members = tuple(member for member in expansion.members if member.cell in cells)
-    return replace(expansion, cells=tuple(cell for cell in expansion.cells if cell in cells), members=members)
+    replicates = tuple(replicate for replicate in expansion.replicates if replicate.cell in cells)
+    return replace(expansion, cells=tuple(cell for cell in expansion.cells if cell in cells), replicates=replicates)

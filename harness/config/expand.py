@@ -60,7 +60,9 @@ def expand_table_file(
         if cell not in cell_ids:
             raise ConfigError(f"table {table.table}: {unknown_name_message(cell, cell_ids, 'cell')}")
         cells = [cells[cell_ids.index(cell)]]
-    members = [member for declared_cell in cells for member in _expand_cell(declared_cell, selected_seeds, context)]
+    replicates = [
+        replicate for declared_cell in cells for replicate in _expand_cell(declared_cell, selected_seeds, context)
+    ]
     names = [declared_cell.name for declared_cell in cells]
     needs_baseline = not any(declared_cell.untrained for declared_cell in cells) and not all(
         declared_cell.imported for declared_cell in cells
@@ -68,7 +70,7 @@ def expand_table_file(
     if cell is None and context.profiles[0][0].untrained and needs_baseline:
         untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
         if untrained[0].evaluation.has_untrained_baseline:
-            names, members = [*names, UNTRAINED_CELL], members + untrained
+            names, replicates = [*names, UNTRAINED_CELL], replicates + untrained
     seeds_declared = max(declared_cell.seeds or len(context.table.seeds) for declared_cell in cells)
     is_sweep, profile_file = isinstance(document, SweepDocument), context.profiles[0][0]
     note = profile_file.notes.get(table.table, "")
@@ -77,7 +79,7 @@ def expand_table_file(
         profile,
         selected_seeds,
         tuple(names),
-        tuple(members),
+        tuple(replicates),
         seeds_declared,
         is_sweep,
         profile_file.tuned_on,

@@ -104,7 +104,7 @@ class ExpandedTable:
     profile: str
     seeds: tuple[int, ...]
     cells: tuple[str, ...]
-    members: tuple[CellReplicate, ...]
+    replicates: tuple[CellReplicate, ...]
     seeds_declared: int
     is_sweep: bool = False
     tuned_on: tuple[str, ...] | None = None
@@ -125,22 +125,24 @@ class ExpandedTable:
         Imported and untrained encoders are not included, because nothing is executed for them. Trainings that a search
         has stopped early are not needed either, nor are their evaluations.
         """
-        needed = (member for member in self.members if member.subject_key not in self.stopped_trainings)
-        specs = {key: spec for member in needed for key, spec in member.specs.items()}
+        needed = (replicate for replicate in self.replicates if replicate.subject_key not in self.stopped_trainings)
+        specs = {key: spec for replicate in needed for key, spec in replicate.specs.items()}
         runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
         return dict(sorted(runs, key=lambda run: not run[1].is_pretraining))
 
     def subjects(self) -> dict[str, EncoderSpec]:
-        return {member.subject_key: member.subject for member in self.members}
+        return {replicate.subject_key: replicate.subject for replicate in self.replicates}
 
 
-def describe_training(pretrainings: Sequence[PretrainSpec], members: Sequence[CellReplicate]) -> str:
+def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence[CellReplicate]) -> str:
     """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
     epochs = sorted({subject.schedule.epochs for subject in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
     datasets = dict.fromkeys(subject.data.dataset for subject in pretrainings)
     evaluation_datasets = dict.fromkeys(
-        member.evaluation.data.dataset for member in members if member.evaluation.data.dataset not in datasets
+        replicate.evaluation.data.dataset
+        for replicate in replicates
+        if replicate.evaluation.data.dataset not in datasets
     )
     description = f"{span} epochs on {' and '.join(datasets)}"
     return (

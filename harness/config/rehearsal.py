@@ -25,18 +25,18 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
     subjects: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
-    def shorten(member: CellReplicate) -> CellReplicate:
-        subject = subjects.setdefault(_rehearsal_signature(member.subject), member.subject.for_rehearsal())
+    def shorten(replicate: CellReplicate) -> CellReplicate:
+        subject = subjects.setdefault(_rehearsal_signature(replicate.subject), replicate.subject.for_rehearsal())
         key = run_key(subject)
-        evaluation, candidates = member.evaluation.for_rehearsal(), member.candidates
+        evaluation, candidates = replicate.evaluation.for_rehearsal(), replicate.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
-        if member.evaluation_key != member.subject_key:
-            signatures = [_rehearsal_signature(run) for run in (member.evaluation, *candidates[:1])]
+        if replicate.evaluation_key != replicate.subject_key:
+            signatures = [_rehearsal_signature(run) for run in (replicate.evaluation, *candidates[:1])]
             signature = f"{subject.kind} {subject.architecture} {signatures}"
-            short = _short_evaluation(member.evaluation, member.candidates, key)
+            short = _short_evaluation(replicate.evaluation, replicate.candidates, key)
             evaluation, candidates = evaluations.setdefault(signature, short)
         return replace(
-            member,
+            replicate,
             subject=subject,
             subject_key=key,
             evaluation=evaluation,
@@ -45,14 +45,14 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
             replaced=_REHEARSAL_NOTE,
         )
 
-    return [replace(expansion, members=tuple(map(shorten, expansion.members))) for expansion in expansions]
+    return [replace(expansion, replicates=tuple(map(shorten, expansion.replicates))) for expansion in expansions]
 
 
 def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[ExpandedTable]) -> dict[str, str]:
     """Map the key of each short run to the key of one of the full runs that it replaces."""
     full_keys: dict[str, str] = {}
     for short_table, full_table in zip(short, full, strict=True):
-        for short_runs, full_runs in zip(short_table.members, full_table.members, strict=True):
+        for short_runs, full_runs in zip(short_table.replicates, full_table.replicates, strict=True):
             candidates = dict.fromkeys(short_runs.keys[1:-1], full_runs.keys[min(1, len(full_runs.keys) - 1)])
             full_keys |= {short_runs.keys[0]: full_runs.keys[0], **candidates, short_runs.keys[-1]: full_runs.keys[-1]}
     return full_keys

@@ -155,13 +155,18 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     for expansion in expansions:
         specs.update(expansion.runs())
         subjects.update(expansion.subjects())
-        for member in expansion.members:
-            for key in member.keys:
+        for replicate in expansion.replicates:
+            for key in replicate.keys:
                 names = cells.setdefault(key, [])
-                name = f"{expansion.name}:{member.cell}"
+                name = f"{expansion.name}:{replicate.cell}"
                 names += [] if name in names else [name]
                 runs_before_sharing += key in specs
-    seeds = {key: m.seed for e in expansions for m in e.members for key in reversed(m.keys)}
+    seeds = {
+        key: replicate.seed
+        for expansion in expansions
+        for replicate in expansion.replicates
+        for key in reversed(replicate.keys)
+    }
     ordered = sorted(specs.items(), key=lambda item: not item[1].is_pretraining)
     all_specs = {**subjects, **specs}
     planned = []

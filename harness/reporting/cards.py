@@ -27,7 +27,7 @@ HUB_TASKS = {
 
 def render_model_card(
     expansion: ExpandedTable,
-    member: CellReplicate,
+    replicate: CellReplicate,
     results: Results,
     facts: Mapping[str, Any],
     libraries: Sequence[str],
@@ -37,17 +37,17 @@ def render_model_card(
 
     Args:
         expansion: the runs of the encoder's cell, for all seeds.
-        member: the cell and seed of the encoder.
+        replicate: the cell and seed of the encoder.
         results: the results of these runs.
         facts: the architecture and inputs of the encoder, as in the metadata of its file.
         libraries: those of torchvision and timm that have a model for the encoder.
         licence: the licence of the weights, as the Hub names it.
 
     """
-    name = f"{expansion.name}:{member.cell}:{member.seed}"
-    seeds = explain_cell(expansion, member.cell, results)["seeds"]
+    name = f"{expansion.name}:{replicate.cell}:{replicate.seed}"
+    seeds = explain_cell(expansion, replicate.cell, results)["seeds"]
     numbers = {seed["seed"]: _seed_metrics(seed) for seed in seeds}
-    datasets = list(dict.fromkeys([facts["spec"]["data"]["dataset"], member.evaluation.data.dataset]))
+    datasets = list(dict.fromkeys([facts["spec"]["data"]["dataset"], replicate.evaluation.data.dataset]))
     supervised = facts["spec"]["objective"]["name"] == "supervised"
     metadata = {
         "license": licence,
@@ -55,28 +55,28 @@ def render_model_card(
         "pipeline_tag": "image-feature-extraction",
         "tags": ["supervised-learning" if supervised else "self-supervised-learning", facts["encoder"]],
         "datasets": datasets,
-        "model-index": [{"name": name, "results": _hub_results(member, seeds)}],
+        "model-index": [{"name": name, "results": _hub_results(replicate, seeds)}],
     }
     return _render(
         "model_card.md",
         metadata,
         name=name,
         profile=expansion.profile,
-        member=member,
+        replicate=replicate,
         seeds=seeds,
         facts=facts,
         libraries=libraries,
         datasets=datasets,
         numbers=numbers,
         metrics=dict.fromkeys(metric for of_seed in numbers.values() for metric in of_seed),
-        settings=_yaml(member.settings),
+        settings=_yaml(replicate.settings),
     )
 
 
-def _hub_results(member: CellReplicate, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _hub_results(replicate: CellReplicate, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Return the test results of an encoder in the form that the Hub reads; empty if there are none yet."""
-    dataset = member.evaluation.data.dataset
-    (*_, evaluation) = next(seed for seed in seeds if seed["seed"] == member.seed)["runs"].values()
+    dataset = replicate.evaluation.data.dataset
+    (*_, evaluation) = next(seed for seed in seeds if seed["seed"] == replicate.seed)["runs"].values()
     metrics = [
         {"type": metric.rpartition(".")[2], "name": metric, "value": value}
         for metric, value in evaluation.get("results", {}).items()

@@ -35,10 +35,10 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
                 **_run_facts(stored, record),
             }
         seeds.append(entry)
-    member = next(m for m in expansion.members if m.cell == cell)
-    specs: dict[str, Spec] = {"subject": member.subject}
-    if member.evaluation_key != member.subject_key:
-        specs["evaluation"] = member.evaluation
+    replicate = next(candidate for candidate in expansion.replicates if candidate.cell == cell)
+    specs: dict[str, Spec] = {"subject": replicate.subject}
+    if replicate.evaluation_key != replicate.subject_key:
+        specs["evaluation"] = replicate.evaluation
     return {
         "cell": f"{expansion.name}:{cell}",
         "profile": expansion.profile,

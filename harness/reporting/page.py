@@ -227,7 +227,7 @@ def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) ->
 def _running_runs(report: Report) -> list[tuple[str, float]]:
     """Return the progress of each run that is being executed, with the name of the first cell that needs the run."""
     titles: dict[str, str] = {}
-    for member in (member for expansion in report.expansions for member in expansion.members):
-        for key, spec in member.specs.items():
-            titles.setdefault(key, f"{spec.kind} {member.table}:{member.cell} seed {member.seed}")
+    for replicate in (replicate for expansion in report.expansions for replicate in expansion.replicates):
+        for key, spec in replicate.specs.items():
+            titles.setdefault(key, f"{spec.kind} {replicate.table}:{replicate.cell} seed {replicate.seed}")
     return [(title, report.run_progress[key]) for key, title in titles.items() if key in report.run_progress]

@@ -27,8 +27,8 @@ def collect_provenance(
 
     `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
     """
-    members = [member for expansion in expansions for member in expansion.members]
-    specs = {key: spec for member in members for key, spec in member.specs.items()}
+    replicates = [replicate for expansion in expansions for replicate in expansion.replicates]
+    specs = {key: spec for replicate in replicates for key, spec in replicate.specs.items()}
     stored = results.find(specs)
     distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
     runs = {}
@@ -42,9 +42,9 @@ def collect_provenance(
             facts | _mlflow_facts(stored.get(key), results.uri) | _record_facts(key, results)
         )
     cells: dict[str, list[dict[str, Any]]] = {}
-    for member in members:
-        seed_keys = {"seed": member.seed, "subject": member.subject_key, "evaluation": member.evaluation_key}
-        cells.setdefault(f"{member.table}:{member.cell}", []).append(seed_keys)
+    for replicate in replicates:
+        seed_keys = {"seed": replicate.seed, "subject": replicate.subject_key, "evaluation": replicate.evaluation_key}
+        cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed_keys)
     values = {
         f"{table.layout.table}:{cell}:{metric}": {str(seed): f"{value:.6g}" for seed, value in number.values.items()}
         for table in tables

@@ -81,9 +81,11 @@ class EarlyStopper:
         self._fractions, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
         missing = {run.key: run for run in plan.missing}
         self._trainings = {
-            member.subject_key: _Training(member.subject_key, int(spec.updates), missing.get(member.subject_key))
-            for member in expand_table(name, plan.profile).members
-            if (spec := member.pretraining)
+            replicate.subject_key: _Training(
+                replicate.subject_key, int(spec.updates), missing.get(replicate.subject_key)
+            )
+            for replicate in expand_table(name, plan.profile).replicates
+            if (spec := replicate.pretraining)
         }
         self._stoppable = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
         self._not_started = {key for key in self._stoppable if missing[key].status == "missing"}

@@ -45,9 +45,9 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
     search, best = expand_table("mine", "laptop"), expand_table("mine-best", "laptop")
-    trained = {member.subject_key for member in search.members if member.cell != UNTRAINED_CELL}
+    trained = {replicate.subject_key for replicate in search.replicates if replicate.cell != UNTRAINED_CELL}
     assert len(trained) == 6
     assert search.stopped_trainings.keys() == trained - after.keys()
     assert search.stopped_trainings
     assert best.runs().keys() <= after.keys()
-    assert {member.seed for member in best.members} == {1}
+    assert {replicate.seed for replicate in best.replicates} == {1}

@@ -46,7 +46,7 @@ def home_with_garbage(
             table.unlink()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    subject = expand_table("5b", "laptop", seeds=1).members[0].subject
+    subject = expand_table("5b", "laptop", seeds=1).replicates[0].subject
     assert isinstance(subject, PretrainSpec)
     spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
     other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)

@@ -24,9 +24,9 @@ def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
         held.add(Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts))
 
     for cell, accuracies in cells.items():
-        for member, accuracy in zip(expand_table("5b", "laptop", cell=cell).members, accuracies, strict=False):
-            hold(member.subject)
-            hold(member.evaluation, **{"linear_imagenet.top1": accuracy})
+        for replicate, accuracy in zip(expand_table("5b", "laptop", cell=cell).replicates, accuracies, strict=False):
+            hold(replicate.subject)
+            hold(replicate.evaluation, **{"linear_imagenet.top1": accuracy})
     write_results_file(path, held, held.records, "c0ffee")
     return path
 

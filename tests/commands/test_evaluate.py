@@ -35,12 +35,12 @@ def test_imported_encoders_are_compared(
     assert main(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--name", "theirs", "--plan"]) == 0
     expansion = expand_table("theirs", "laptop")
     assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
-    assert all(isinstance(member.subject, ImportedEncoderSpec) for member in expansion.members)
+    assert all(isinstance(replicate.subject, ImportedEncoderSpec) for replicate in expansion.replicates)
     assert len(expansion.runs()) == 4
     runs = read_site().runs
-    for score, member in enumerate(expansion.members):
-        record = write(member.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
-        runs.write(replace(record, key=member.evaluation_key))
+    for score, replicate in enumerate(expansion.replicates):
+        record = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
+        runs.write(replace(record, key=replicate.evaluation_key))
     capfd.readouterr()
     assert main(["report", "theirs"]) == 0
     said = capfd.readouterr().out
@@ -64,9 +64,9 @@ def test_released_encoders_stand_beside_their_published_results(
         for name, size in names.items()
     ]
     assert main(["evaluate", *files, "--name", "released", "--plan"]) == 0
-    runs, member = read_site().runs, expand_table("released", "laptop").members[0]
+    runs, replicate = read_site().runs, expand_table("released", "laptop").replicates[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
-    ours = execute_run(write_spec(runs, member.evaluation), context).results["linear_imagenet.top1"]
+    ours = execute_run(write_spec(runs, replicate.evaluation), context).results["linear_imagenet.top1"]
     capfd.readouterr()
     assert main(["report", "released"]) == 0
     said = capfd.readouterr().out

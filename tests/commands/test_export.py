@@ -14,7 +14,7 @@ def test_export_of_a_seed(
 ) -> None:
     """Check that `harness export` needs no format, and takes the encoder of the given seed."""
     monkeypatch.chdir(checkout.elsewhere)
-    trained, missing, _ = (member.subject_key for member in expand_table("5b", "laptop", cell="byol").members)
+    trained, missing, _ = (replicate.subject_key for replicate in expand_table("5b", "laptop", cell="byol").replicates)
     assert main(["export", "table5b:byol", "--seed", "0"]) == 0
     assert [path.name for path in checkout.elsewhere.iterdir()] == [f"resnet_tiny-{trained}.safetensors"]
     assert main(["export", "table5b:byol", "--seed", "1"]) == 2

@@ -86,7 +86,7 @@ def test_more_seeds_than_declared(
     _, other = home_with_garbage
     keys = {
         write(spec, "done").key
-        for one in expand_table("5b", "laptop", 5, "byol").members
+        for one in expand_table("5b", "laptop", 5, "byol").replicates
         for spec in one.specs.values()
     }
     gc("--runs")

@@ -33,7 +33,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def subjects(sweep: str) -> list[PretrainSpec]:
     """Return the pretrainings of a sweep."""
-    return [member.pretraining for member in expand_table(sweep, "laptop").members if member.pretraining]
+    return [replicate.pretraining for replicate in expand_table(sweep, "laptop").replicates if replicate.pretraining]
 
 
 def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
@@ -104,7 +104,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     assert main(["sweep", "byol_r50_300ep", *common, "--name", "b", "--plan"]) == 0
     assert main([*SWEEP[:3], "vicreg.py", *common, "--name", "c", "--plan"]) == 0
     together, *apart = (
-        {m.cell: m.evaluation_key for m in expand_table(name, "laptop").members if m.cell != UNTRAINED_CELL}
+        {m.cell: m.evaluation_key for m in expand_table(name, "laptop").replicates if m.cell != UNTRAINED_CELL}
         for name in ("all", "a", "b", "c")
     )
     assert together == {name: key for one in apart for name, key in one.items()}
@@ -122,7 +122,7 @@ def test_the_sweep_of_the_examples(profile: str) -> None:
         main(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("four_methods.yaml")), "--profile", profile, "--plan"])
         == 0
     )
-    rows = {m.cell: m.pretraining for m in expand_table("four-methods", profile).members if m.pretraining}
+    rows = {m.cell: m.pretraining for m in expand_table("four-methods", profile).replicates if m.pretraining}
     assert list(rows) == ["byol_r50_300ep", "simclr_r50_300ep", *EXAMPLE_METHODS]
     assert run_key(rows["byol_r50_300ep"]) in expand_table("5b", profile, cell="byol").runs()
     for name, path in EXAMPLE_METHODS.items():

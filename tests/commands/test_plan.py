@@ -37,19 +37,19 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def finished(home: Path) -> str:
     """Write the record of Table 5b's first pretraining, which took 100 hours on an H100; return its key."""
-    member = expand_table("5b", "imagenet").members[0]
+    replicate = expand_table("5b", "imagenet").replicates[0]
     record = Record(
-        key=member.subject_key,
+        key=replicate.subject_key,
         kind="pretrain",
         state="done",
-        spec=to_json_value(member.subject),
+        spec=to_json_value(replicate.subject),
         commit="",
         environment={"device": "NVIDIA H100 80GB HBM3"},
         started_unix_s=1.0,
         cost={"worker_s": 360_000.0},
     )
     RunsFolder(home / "runs").write(record)
-    return member.subject_key
+    return replicate.subject_key
 
 
 def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> list[str]:

@@ -63,14 +63,14 @@ def test_a_published_encoder_needs_no_harness(
     The metadata for the Hub must contain the result of the published seed, and the licence of this project.
     """
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    members = expand_table("5b", "imagenette", cell="byol").members[:2]
-    for member in members:
-        write_spec(runs, member.subject)
-        write(member.subject, "done", flags={"collapsed": member.seed == 0})
-        write(member.evaluation, "done", results={"linear_imagenet.top1": 80.0 + member.seed})
+    replicates = expand_table("5b", "imagenette", cell="byol").replicates[:2]
+    for replicate in replicates:
+        write_spec(runs, replicate.subject)
+        write(replicate.subject, "done", flags={"collapsed": replicate.seed == 0})
+        write(replicate.evaluation, "done", results={"linear_imagenet.top1": 80.0 + replicate.seed})
     torch.manual_seed(1)
     ours = ResNet("resnet18").eval()
-    save_tensors(runs.attempt_folder(members[1].subject_key) / "encoder.safetensors", ours.state_dict())
+    save_tensors(runs.attempt_folder(replicates[1].subject_key) / "encoder.safetensors", ours.state_dict())
     out = own_checkout / "out"
     assert main(["publish", "table5b:byol:1", "--profile", "imagenette", "--out", str(out)]) == 0
     theirs = loaded(out, library, monkeypatch)
@@ -91,8 +91,8 @@ def test_a_published_encoder_needs_no_harness(
 def test_an_encoder_of_our_own(checkout: Checkout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that README.md shows how to load an encoder that other libraries do not have."""
     assert main(["publish", "table5b:byol", "--out", str(tmp_path / "out")]) == 0
-    (member, *_) = expand_table("5b", "laptop", cell="byol").members
-    ours = load_encoder(RunsFolder(checkout.home / "runs"), member.subject_key).eval()
+    (replicate, *_) = expand_table("5b", "laptop", cell="byol").replicates
+    ours = load_encoder(RunsFolder(checkout.home / "runs"), replicate.subject_key).eval()
     x = torch.randn(2, 3, 16, 16)
     with torch.no_grad():
         torch.testing.assert_close(loaded(tmp_path / "out", "harness", monkeypatch)(x), ours(x))

@@ -62,10 +62,10 @@ def test_cells_made_by_changed_code_are_named(
     monkeypatch.setattr("harness.commands.results.open_store", lambda _site: store)
     keys = set()
     for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
-        (member,) = expand_table("5b", "laptop", seeds=1, cell=cell).members
-        write(member.subject, "done", code=code_digest())
-        write(member.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
-        keys |= set(member.keys)
+        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
+        write(replicate.subject, "done", code=code_digest())
+        write(replicate.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
+        keys |= set(replicate.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
     write_results_file(tmp_path / "results.json", LiveResults(store, runs), keys, "c0ffee")
     assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0

@@ -46,9 +46,9 @@ def test_selected_cells_do_not_limit_the_report(
 ) -> None:
     """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
     for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
-        (member,) = expand_table("5b", "laptop", seeds=1, cell=cell).members
-        write(member.subject, "done")
-        write(member.evaluation, "done", results={"linear_imagenet.top1": top1})
+        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
+        write(replicate.subject, "done")
+        write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
     assert "2 of 2 runs are finished; nothing is left to run" in capsys.readouterr().out
     with (tmp_path / "tables" / "built" / "laptop" / "table5b.csv").open() as file:
@@ -64,9 +64,9 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
-    (member,) = expand_table("5b", "laptop", seeds=1, cell="byol").members
-    write(member.subject, "done", code=code_digest())
-    evaluation = write(member.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
+    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    write(replicate.subject, "done", code=code_digest())
+    evaluation = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
     for verb in ("plan", "status", "run"):
         assert main([verb, *asked]) == 0
@@ -79,7 +79,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
     runs = RunsFolder(tmp_path / "runs")
     states = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
-    assert states == {member.subject_key: "done", evaluation.key: "retired"}
+    assert states == {replicate.subject_key: "done", evaluation.key: "retired"}
 
 
 def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
@@ -90,7 +90,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that the table is still written, with a message, if a record cannot be read after the sweep."""
-    byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).members[0] for cell in ("byol", "simclr"))
+    byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0] for cell in ("byol", "simclr"))
     write(simclr.subject, "done")
     write(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
     read = Path.read_bytes

@@ -26,14 +26,16 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
     found: list[tuple[str, int]] = []
 
     def run(name: str, profile: str) -> int:
-        members = [member for member in expand_table(name, profile).members if member.cell != UNTRAINED_CELL]
-        found.append((name, len(members)))
-        for member in members:
-            assert member.pretraining is not None
-            score = 50 + member.pretraining.optimizer.base_lr
+        replicates = [
+            replicate for replicate in expand_table(name, profile).replicates if replicate.cell != UNTRAINED_CELL
+        ]
+        found.append((name, len(replicates)))
+        for replicate in replicates:
+            assert replicate.pretraining is not None
+            score = 50 + replicate.pretraining.optimizer.base_lr
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a"], "chosen": "a", "scores": [score]}
-            write(member.subject, "done")
-            write(member.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
+            write(replicate.subject, "done")
+            write(replicate.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
         return 0
 
     monkeypatch.setattr("harness.commands.search.run_sweep", run)
@@ -44,9 +46,11 @@ def test_the_best_combination_gets_seeds_of_its_own(executed: list[tuple[str, in
     """Check that the combination with the best held-out score is trained with seeds that the search has not used."""
     assert main(["search", "byol_r50_300ep", *OVER, "--trials", "5", "--seeds", "2", "--name", "mine"]) == 0
     assert executed == [("mine", 5), ("mine-best", 2)]
-    rates = [m.pretraining.optimizer.base_lr for m in expand_table("mine", "laptop").members if m.pretraining]
+    rates = [m.pretraining.optimizer.base_lr for m in expand_table("mine", "laptop").replicates if m.pretraining]
     best = [
-        (m.seed, m.pretraining.optimizer.base_lr) for m in expand_table("mine-best", "laptop").members if m.pretraining
+        (m.seed, m.pretraining.optimizer.base_lr)
+        for m in expand_table("mine-best", "laptop").replicates
+        if m.pretraining
     ]
     assert best == [(1, max(rates)), (2, max(rates))]
 
@@ -72,7 +76,9 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
     each = json.loads(capsys.readouterr().out)["gpu_hours"]
     assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(4.5 * each), "--name", "mine"]) == 0
     assert executed == [("mine", 4), ("mine-best", 3)]
-    *_, third, last = (member for member in expand_table("mine", "laptop").members if member.cell != UNTRAINED_CELL)
+    *_, third, last = (
+        replicate for replicate in expand_table("mine", "laptop").replicates if replicate.cell != UNTRAINED_CELL
+    )
     assert third.pretraining
     half = int(third.pretraining.updates // 2)
     write_json(stopped_trainings_path("mine", "laptop"), {third.subject_key: half, last.subject_key: half})

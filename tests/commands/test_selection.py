@@ -40,7 +40,7 @@ def test_a_figure_runs_only_its_own_cells() -> None:
     (expansion,) = expand_tables(parse_table_names(["figureraft4"]), "laptop", None)
     assert expansion.table == "raft1"
     assert set(expansion.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
-    assert {member.cell for member in expansion.members} == set(expansion.cells)
+    assert {replicate.cell for replicate in expansion.replicates} == set(expansion.cells)
 
 
 def test_a_table_requested_with_its_figure_is_run_completely() -> None:
@@ -73,4 +73,4 @@ def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[st
     tables = expand_tables(parse_table_names(["2a", "8"]), "laptop", 1)
     found = filter_cells(tables, patterns)
     assert {one.table: list(one.cells) for one in found} == left
-    assert all({member.cell for member in one.members} == set(one.cells) for one in found)
+    assert all({replicate.cell for replicate in one.replicates} == set(one.cells) for one in found)

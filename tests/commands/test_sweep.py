@@ -23,13 +23,13 @@ GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.
 def finish(write: Callable[..., Record], sweep: str, held_out: dict[str, float]) -> None:
     """Record results for all runs of the given cells; the test result of a cell is its held-out score plus 1."""
     expansion = expand_table(sweep, "laptop")
-    for member in expansion.members:
-        if member.cell in held_out:
-            score = held_out[member.cell] + member.seed
+    for replicate in expansion.replicates:
+        if replicate.cell in held_out:
+            score = held_out[replicate.cell] + replicate.seed
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a", "b"], "chosen": "b"}
-            write(member.subject, "done")
+            write(replicate.subject, "done")
             write(
-                member.evaluation,
+                replicate.evaluation,
                 "done",
                 results={"linear_imagenet.top1": score + 1},
                 selection={**chosen, "scores": [0.0, score]},
@@ -49,7 +49,7 @@ def test_typed_values_are_used_as_they_are() -> None:
     assert main(["sweep", "byol_r50_300ep", *grid, "--name", "typed", "--plan"]) == 0
     assert main(["sweep", "byol_r50_300ep", *grid, "--name", "papers", "--paper-scale", "--plan"]) == 0
     typed, papers = (
-        [m.pretraining.objective.tau_base for m in expand_table(name, "laptop").members if m.pretraining]
+        [m.pretraining.objective.tau_base for m in expand_table(name, "laptop").replicates if m.pretraining]
         for name in ("typed", "papers")
     )
     assert typed == [0.9, 0.99]
@@ -58,7 +58,7 @@ def test_typed_values_are_used_as_they_are() -> None:
 
 def test_a_sweep_shares_runs_with_tables() -> None:
     """Check that a cell of a sweep with the settings of a table's cell needs the same runs."""
-    used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").members)
+    used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").replicates)
     assert used is not None
     assert (
         main(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5", "--plan"]) == 0
@@ -236,7 +236,7 @@ def test_runs_of_a_sweep_are_kept(
     assert main(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.123", "--name", "mine", "--plan"]) == 0
     finish(write, "mine", {"tau_base0.123": 50.0})
     assert main(["report", "mine"]) == 0
-    (key,) = (m.subject_key for m in expand_table("mine", "laptop", cell="tau_base0.123").members)
+    (key,) = (m.subject_key for m in expand_table("mine", "laptop", cell="tau_base0.123").replicates)
     capsys.readouterr()
     assert main(["gc", "--runs", "--yes"]) == 0
     assert read_site().runs.read(key) is not None

@@ -71,10 +71,10 @@ def test_large_supervised_baselines_have_randaugment() -> None:
 def test_a_cell_can_set_optional_fields(table: Write) -> None:
     """Check that a cell can set optional fields that its recipe does not name."""
     table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
-    member = expand_table("5b", "laptop", 1, "only").members[0]
-    assert isinstance(member.subject, PretrainSpec)
-    assert (member.subject.objective.normalization, member.subject.schedule.decay) == ("none", "none")
-    assert member.evaluation.optimizer == "adam"
+    replicate = expand_table("5b", "laptop", 1, "only").replicates[0]
+    assert isinstance(replicate.subject, PretrainSpec)
+    assert (replicate.subject.objective.normalization, replicate.subject.schedule.decay) == ("none", "none")
+    assert replicate.evaluation.optimizer == "adam"
 
 
 def test_grid(table: Write) -> None:
@@ -115,7 +115,7 @@ def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> N
     """Check that two cells that differ only in their evaluation share one pretraining."""
     table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
     expansion = expand_table("5b", "imagenet", 1)
-    a, b = expansion.members
+    a, b = expansion.replicates
     assert a.subject_key == b.subject_key
     assert (a.evaluation.epochs, b.evaluation.epochs) == (80, 90)
     assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "linear", "linear"]
@@ -124,7 +124,7 @@ def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> N
 def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     """Check that a cell can use another evaluation than the rest of its table, as in Table 13."""
     table("  - {id: a}\n  - {id: b, evaluation: linear_places365, evaluate: {epochs: 90}}\n")
-    a, b = (member.evaluation for member in expand_table("5b", "imagenet", 1).members)
+    a, b = (replicate.evaluation for replicate in expand_table("5b", "imagenet", 1).replicates)
     assert isinstance(a, LinearSpec)
     assert isinstance(b, LinearSpec)
     assert a.subject == b.subject
@@ -136,7 +136,7 @@ def test_a_cell_without_an_evaluation(table: Write) -> None:
     """Check that a cell with `evaluation: none` has no evaluation and shows the accuracy that its training reports."""
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
     expansion = expand_table("5b", "imagenet", 1)
-    byol, supervised = expansion.members
+    byol, supervised = expansion.replicates
     assert supervised.evaluation == supervised.subject
     assert supervised.evaluation_key == supervised.subject_key
     assert supervised.at_paper_scale
@@ -163,7 +163,7 @@ def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
     """Check that Table 7's linear evaluation adds pretraining's augmentations to the evaluation's crop and flip."""
     table("  - {id: plain}\n  - {id: changed, evaluate: {data.view: byol.first}}\n")
     for profile, crop, flip in (("imagenet", (0.08, 1.0), 0.5), ("laptop", (0.4, 1.0), 0.0)):
-        plain, changed = (member.evaluation for member in expand_table("5b", profile, 1).members[:2])
+        plain, changed = (replicate.evaluation for replicate in expand_table("5b", profile, 1).replicates[:2])
         subject = pretrainings_by_cell(expand_table("5b", profile, 1))["plain"]
         assert isinstance(plain, LinearSpec)
         assert isinstance(changed, LinearSpec)
@@ -193,18 +193,18 @@ def test_seeds_and_one_cell() -> None:
     few = expand_table("5b", "laptop", 2, "simclr")
     assert few.seeds == (0, 1)
     assert few.cells == ("simclr",)
-    assert [m for m in full.members if m.cell == "simclr" and m.seed < 2] == list(few.members)
-    assert all(member.evaluation.subject == member.subject_key for member in full.members)
+    assert [m for m in full.replicates if m.cell == "simclr" and m.seed < 2] == list(few.replicates)
+    assert all(replicate.evaluation.subject == replicate.subject_key for replicate in full.replicates)
 
 
 def test_the_untrained_encoder() -> None:
     """Check that a profile can add a cell for the untrained encoder, which has evaluations but no training."""
     full = expand_table("5b", "laptop")
-    rows = [member for member in full.members if member.cell == UNTRAINED_CELL]
+    rows = [replicate for replicate in full.replicates if replicate.cell == UNTRAINED_CELL]
     assert full.cells[-1] == UNTRAINED_CELL
-    assert [member.seed for member in rows] == [0, 1, 2]
-    assert all(isinstance(member.subject, UntrainedEncoderSpec) for member in rows)
-    assert not {member.subject_key for member in rows} & full.runs().keys()
+    assert [replicate.seed for replicate in rows] == [0, 1, 2]
+    assert all(isinstance(replicate.subject, UntrainedEncoderSpec) for replicate in rows)
+    assert not {replicate.subject_key for replicate in rows} & full.runs().keys()
     assert UNTRAINED_CELL not in expand_table("5b", "imagenet").cells
     assert UNTRAINED_CELL not in declared_cell_ids("5b")
 
@@ -216,7 +216,7 @@ def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
         expansion = expand_table("5b", profile, 2)
         assert expansion.cells == ("rand", "small")
         assert [spec.kind for spec in expansion.runs().values()] == ["linear"] * len(expansion.runs())
-    encoders = [member.subject for member in expansion.members]
+    encoders = [replicate.subject for replicate in expansion.replicates]
     assert encoders == [
         UntrainedEncoderSpec(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
         for encoder in ("resnet50", "resnet18")
@@ -251,10 +251,10 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
     )
     found = expand_table("5b", "imagenet", 1)
     assert found.cells == ("dtd_0.9", "dtd_0.99", "pets_0.9", "pets_0.99")
-    for member in found.members:
-        assert isinstance(member.subject, PretrainSpec)
-        assert isinstance(member.evaluation, LogisticSpec)
-        assert member.cell == f"{member.evaluation.data.dataset}_{member.subject.objective.tau_base}"
+    for replicate in found.replicates:
+        assert isinstance(replicate.subject, PretrainSpec)
+        assert isinstance(replicate.evaluation, LogisticSpec)
+        assert replicate.cell == f"{replicate.evaluation.data.dataset}_{replicate.subject.objective.tau_base}"
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ RECORDS = {"segmentation": "mask", "detection": "boxes", "depth": "depth"}
 
 
 def evaluations(expansion: ExpandedTable, cell: str) -> list[str]:
-    return [member.evaluation_key for member in expansion.members if member.cell == cell]
+    return [replicate.evaluation_key for replicate in expansion.replicates if replicate.cell == cell]
 
 
 def test_the_segmentation_protocol_of_the_paper() -> None:
@@ -36,26 +36,26 @@ def test_the_segmentation_protocol_of_the_paper() -> None:
     The networks are compared on 2119 images, and the best learning rate is used to train again on the splits `train`
     and `valid` together.
     """
-    member = expand_table("4a", "imagenet", cell="byol_segmentation").members[0]
-    tried = [one for one in member.candidates if isinstance(one, SegmentationSpec)]
+    replicate = expand_table("4a", "imagenet", cell="byol_segmentation").replicates[0]
+    tried = [one for one in replicate.candidates if isinstance(one, SegmentationSpec)]
     np.testing.assert_allclose([one.learning_rate for one in tried], np.logspace(-3, -1, 5), rtol=2e-5)
     assert {(one.steps, one.batch, one.crop, one.weight_decay) for one in tried} == {(30_000, 16, 513, 1e-4)}
     assert {(one.scales, one.drops, one.data.train) for one in tried} == {((0.5, 2.0), (0.7, 0.9), "train")}
-    assert isinstance(member.evaluation, ChoiceSpec)
-    assert (member.evaluation.retrain, member.evaluation.evaluation) == ("train+valid", "segmentation")
-    assert DATASETS[member.evaluation.data.dataset].valid_images == 2119
-    assert member.at_paper_scale
+    assert isinstance(replicate.evaluation, ChoiceSpec)
+    assert (replicate.evaluation.retrain, replicate.evaluation.evaluation) == ("train+valid", "segmentation")
+    assert DATASETS[replicate.evaluation.data.dataset].valid_images == 2119
+    assert replicate.at_paper_scale
 
 
 def test_the_detection_and_depth_protocols_of_the_paper() -> None:
     """Check the paper's settings for detection on VOC 2007's trainval and for depth on all training frames of NYU."""
-    detection = expand_table("4a", "imagenet", cell="byol_detection").members[0].evaluation
+    detection = expand_table("4a", "imagenet", cell="byol_detection").replicates[0].evaluation
     assert isinstance(detection, DetectionSpec)
     assert [round(drop * detection.steps) for drop in detection.drops] == [1_000_000, 1_200_000]
     assert (detection.steps, detection.edges, detection.learning_rate) == (1_500_000, (480, 1024), 1e-3)
     assert not detection.frozen, "the main text of the paper fine-tunes the encoder"
     assert DATASETS[detection.data.dataset].images(detection.data.train) == 5011
-    depth = expand_table("4b", "imagenet", cell="byol").members[0].evaluation
+    depth = expand_table("4b", "imagenet", cell="byol").replicates[0].evaluation
     assert isinstance(depth, DepthSpec)
     assert (depth.steps, depth.batch, depth.learning_rate, depth.weight_decay) == (7500, 256, 0.16, 5e-4)
     assert (depth.frame, depth.crop) == ((240, 320), (228, 304))
@@ -68,7 +68,7 @@ def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
     edit("evaluations/depth_nyu.yaml", "nyu-depth", "nyu-depth-labelled")
     for profile, before in keys.items():
         expansion = expand_table("4b", profile)
-        spec = expansion.members[0].evaluation
+        spec = expansion.replicates[0].evaluation
         assert isinstance(spec, DepthSpec)
         twin = "-stand-in" if profile == "laptop" else ""
         assert spec.data.dataset == f"nyu-depth-labelled{twin}"
@@ -78,17 +78,17 @@ def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
 def test_the_five_seeds_share_one_pretraining() -> None:
     """Check that Table 4a repeats the segmentation with five seeds, always with the encoder pretrained for Table 3."""
     expansion = expand_table("4a", "imagenet")
-    of_three = {member.cell: member.subject_key for member in expand_table("3", "imagenet").members}
+    of_three = {replicate.cell: replicate.subject_key for replicate in expand_table("3", "imagenet").replicates}
     for method in ("byol", "simclr_repro"):
         cells = {f"{method}_segmentation": 5, f"{method}_detection": 1}
-        members = [member for member in expansion.members if member.cell in cells]
-        assert {member.subject_key for member in members} == {of_three[f"linear_{method}_pets"]}
+        replicates = [replicate for replicate in expansion.replicates if replicate.cell in cells]
+        assert {replicate.subject_key for replicate in replicates} == {of_three[f"linear_{method}_pets"]}
         for cell, seeds in cells.items():
             assert len(set(evaluations(expansion, cell))) == seeds
-            assert [member.seed for member in members if member.cell == cell] == list(range(seeds))
-        seeds_of = {one.seed for member in members for one in member.candidates}
+            assert [replicate.seed for replicate in replicates if replicate.cell == cell] == list(range(seeds))
+        seeds_of = {one.seed for replicate in replicates for one in replicate.candidates}
         assert seeds_of == set(range(5)), "each seed must have its own candidates"
-    assert [len(expand_table("4a", "imagenet", seeds).members) for seeds in (1, 2)] == [4, 6]
+    assert [len(expand_table("4a", "imagenet", seeds).replicates) for seeds in (1, 2)] == [4, 6]
 
 
 def test_the_number_of_runs() -> None:
@@ -109,23 +109,23 @@ def test_tables_11_and_12_share_the_runs_of_table_4(short: str, long: str, profi
 def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
     """Check that every profile has datasets for Tables 4a, 4b and `detection`, with masks, boxes and depths."""
     for table in ("4a", "4b", "detection"):
-        for member in expand_table(table, profile).members:
-            facts = DATASETS[member.evaluation.data.dataset]
-            assert facts.record == RECORDS[member.evaluation.evaluation]
+        for replicate in expand_table(table, profile).replicates:
+            facts = DATASETS[replicate.evaluation.data.dataset]
+            assert facts.record == RECORDS[replicate.evaluation.evaluation]
             assert facts.stand_in == (profile == "laptop")
-            assert member.at_paper_scale == (profile == "imagenet")
-            assert isinstance(member.subject, PretrainSpec)
+            assert replicate.at_paper_scale == (profile == "imagenet")
+            assert isinstance(replicate.subject, PretrainSpec)
 
 
 def test_the_detection_table_has_different_runs() -> None:
     """Check that each row of the detection table has a different run, and that the first run is also in Table 4a."""
-    rows = {member.cell: member for member in expand_table("detection", "imagenet").members}
+    rows = {replicate.cell: replicate for replicate in expand_table("detection", "imagenet").replicates}
     assert (
         rows["finetuned"].evaluation_key
-        == expand_table("4a", "imagenet", cell="byol_detection").members[0].evaluation_key
+        == expand_table("4a", "imagenet", cell="byol_detection").replicates[0].evaluation_key
     )
-    assert len({member.evaluation_key for member in rows.values()}) == 3
-    changed = {name: member.evaluation for name, member in rows.items()}
+    assert len({replicate.evaluation_key for replicate in rows.values()}) == 3
+    changed = {name: replicate.evaluation for name, replicate in rows.items()}
     assert all(isinstance(spec, DetectionSpec) for spec in changed.values())
     assert [spec.frozen for spec in changed.values()] == [False, True, False]  # type: ignore[union-attr]  # asserted
 
@@ -214,6 +214,8 @@ def test_seeds_of_an_evaluation_without_seeds_are_refused(edit: Edit, old: str, 
 def test_seeds_are_normally_those_of_the_pretraining(edit: Edit) -> None:
     """Check that without `seeds_of` there is a separate pretraining for each seed."""
     edit("tables/table4a.yaml", "seeds_of: evaluation\n", "")
-    members = [member for member in expand_table("4a", "imagenet").members if member.cell == "byol_segmentation"]
-    assert len({member.subject_key for member in members}) == 5
-    assert {one.seed for member in members for one in member.candidates} == {0}
+    replicates = [
+        replicate for replicate in expand_table("4a", "imagenet").replicates if replicate.cell == "byol_segmentation"
+    ]
+    assert len({replicate.subject_key for replicate in replicates}) == 5
+    assert {one.seed for replicate in replicates for one in replicate.candidates} == {0}

@@ -20,23 +20,23 @@ from harness.specs.untrained import UntrainedEncoderSpec
 def keys_of(expansion: ExpandedTable) -> list[tuple[str, ...]]:
     """Return, for each evaluation, the keys of the runs from which it selects the best."""
     found = []
-    for member in expansion.members:
-        assert isinstance(member.evaluation, ChoiceSpec)
-        found.append(member.evaluation.candidates)
+    for replicate in expansion.replicates:
+        assert isinstance(replicate.evaluation, ChoiceSpec)
+        found.append(replicate.evaluation.candidates)
     return found
 
 
 def test_the_candidates_of_table_2() -> None:
     """Check Table 2's protocol: each of five learning rates with 30 and with 50 epochs, in the order of the paper."""
-    member = expand_table("2a", "imagenet", cell="byol_10pct").members[0]
-    tried = [(one.learning_rate, one.epochs) for one in member.candidates]
+    replicate = expand_table("2a", "imagenet", cell="byol_10pct").replicates[0]
+    tried = [(one.learning_rate, one.epochs) for one in replicate.candidates]
     assert tried == [(rate, epochs) for rate in (0.01, 0.02, 0.05, 0.1, 0.005) for epochs in (30, 50)]
-    assert {(one.batch, one.momentum, one.weight_decay) for one in member.candidates} == {(1024, 0.9, 0.0)}
-    assert {one.data.train for one in member.candidates} == {"simclr-10"}
+    assert {(one.batch, one.momentum, one.weight_decay) for one in replicate.candidates} == {(1024, 0.9, 0.0)}
+    assert {one.data.train for one in replicate.candidates} == {"simclr-10"}
     assert keys_of(expand_table("2a", "imagenet", cell="byol_10pct")) == [
-        tuple(run_key(one) for one in member.candidates)
+        tuple(run_key(one) for one in replicate.candidates)
     ]
-    assert member.at_paper_scale
+    assert replicate.at_paper_scale
 
 
 def test_runs_are_listed_after_those_on_which_they_depend() -> None:
@@ -50,7 +50,7 @@ def test_runs_are_listed_after_those_on_which_they_depend() -> None:
         needed = spec.candidates if isinstance(spec, ChoiceSpec) else (getattr(spec, "subject", None),)
         assert {one for one in needed if one} <= seen
         seen.add(key)
-    assert [key for member in expansion.members for key in member.keys if key not in seen] == []
+    assert [key for replicate in expansion.replicates for key in replicate.keys if key not in seen] == []
 
 
 def test_choices_share_their_candidates() -> None:
@@ -58,17 +58,17 @@ def test_choices_share_their_candidates() -> None:
     cells = [("8", "byol"), ("fractions", "byol_100"), ("fractions_encoders", "byol_50x1_100")]
     eight, four, five = (keys_of(expand_table(table, "imagenet", cell=cell)) for table, cell in cells)
     assert eight == four == five
-    semi = expand_table("2a", "laptop", cell="byol_10pct").members[0]
-    share = expand_table("fractions", "laptop", cell="byol_10").members[0]
+    semi = expand_table("2a", "laptop", cell="byol_10pct").replicates[0]
+    share = expand_table("fractions", "laptop", cell="byol_10").replicates[0]
     assert semi.candidates == share.candidates, "both cells use the same labels at the laptop profile"
     assert semi.evaluation_key != share.evaluation_key, "the evaluations have different names"
 
 
 def test_other_candidates_give_another_choice(edit: Callable[[str, str, str], None]) -> None:
     """Check that the run that selects the best learning rate gets a new key if other learning rates are tried."""
-    before = expand_table("8", "imagenet", cell="byol").members[0]
+    before = expand_table("8", "imagenet", cell="byol").replicates[0]
     edit("evaluations/finetune_imagenet.yaml", "[0.01, 0.02, 0.05, 0.1, 0.005]", "[0.01, 0.02, 0.05, 0.1]")
-    after = expand_table("8", "imagenet", cell="byol").members[0]
+    after = expand_table("8", "imagenet", cell="byol").replicates[0]
     assert set(after.candidates) < set(before.candidates)
     assert after.evaluation_key != before.evaluation_key
 
@@ -78,17 +78,19 @@ def test_the_candidates_of_transfer() -> None:
 
     The weight decays are 0 and seven values that are divided by the learning rate.
     """
-    member = expand_table("3", "imagenet", cell="finetune_byol_dtd").members[0]
-    tried = [(one.learning_rate, one.weight_decay) for one in member.candidates]
+    replicate = expand_table("3", "imagenet", cell="finetune_byol_dtd").replicates[0]
+    tried = [(one.learning_rate, one.weight_decay) for one in replicate.candidates]
     rates, decays = np.logspace(-4, -1, 7), (0.0, *np.logspace(-6, -3, 7))
     expected = [(rate, decay / rate) for rate, decay in itertools.product(rates, decays)]
     assert len(tried) == 56
     np.testing.assert_allclose(tried, expected, rtol=2e-5)
-    assert {(one.steps, one.epochs, one.batch, one.momentum) for one in member.candidates} == {(20_000, None, 256, 0.9)}
-    assert {(one.statistics_steps, one.data.train) for one in member.candidates} == {(10.0, "train")}
-    assert isinstance(member.evaluation, ChoiceSpec)
-    assert (member.evaluation.retrain, member.evaluation.evaluation) == ("train+valid", "transfer")
-    assert member.at_paper_scale
+    assert {(one.steps, one.epochs, one.batch, one.momentum) for one in replicate.candidates} == {
+        (20_000, None, 256, 0.9)
+    }
+    assert {(one.statistics_steps, one.data.train) for one in replicate.candidates} == {(10.0, "train")}
+    assert isinstance(replicate.evaluation, ChoiceSpec)
+    assert (replicate.evaluation.retrain, replicate.evaluation.evaluation) == ("train+valid", "transfer")
+    assert replicate.at_paper_scale
 
 
 def test_the_number_of_runs_of_table_3() -> None:
@@ -102,7 +104,9 @@ def test_the_number_of_runs_of_table_3() -> None:
 
 def test_an_untrained_encoder_can_be_fine_tuned() -> None:
     """Check that the row `Random init` fine-tunes an untrained encoder, with the same settings to try as for BYOL."""
-    random, byol = (expand_table("3", "imagenet", cell=f"finetune_{one}_pets").members[0] for one in ("random", "byol"))
+    random, byol = (
+        expand_table("3", "imagenet", cell=f"finetune_{one}_pets").replicates[0] for one in ("random", "byol")
+    )
     assert random.subject == UntrainedEncoderSpec(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
     moved = [replace(one, subject=byol.subject_key) for one in random.candidates]
     assert tuple(moved) == byol.candidates

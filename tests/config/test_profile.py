@@ -97,8 +97,8 @@ def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
     assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-3)
     assert (cells["raft"].schedule.update_batch, cells["raft"].schedule.epochs) == (64, 40)
     assert cells["raft"].model.projector == (128, 32)
-    assert expand_table("raft1", "laptop", 1, "byol").members[0].evaluation.learning_rates == (5e-3,)
-    assert expand_table("5b", "laptop", 1, "byol").members[0].evaluation.learning_rates == (0.4, 0.3, 0.2, 0.1, 0.05)
+    assert expand_table("raft1", "laptop", 1, "byol").replicates[0].evaluation.learning_rates == (5e-3,)
+    assert expand_table("5b", "laptop", 1, "byol").replicates[0].evaluation.learning_rates == (0.4, 0.3, 0.2, 0.1, 0.05)
 
 
 def test_a_conversion_may_apply_to_some_cells_only(edit: Edit, table: Write) -> None:
@@ -147,5 +147,5 @@ def test_null_values_are_not_converted(table: Write) -> None:
 )
 def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
     """Check that a cell counts as being at the paper's scale only if the profile changes none of its settings."""
-    members = expand_table(table, profile).members
-    assert len({m.cell for m in members if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells
+    replicates = expand_table(table, profile).replicates
+    assert len({m.cell for m in replicates if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells

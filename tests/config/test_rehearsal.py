@@ -22,7 +22,7 @@ def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
     """Check that a rehearsal has a short run for every cell, with a key that no real run has."""
     whole = expand_table(table, profile, seeds=1)
     (short,) = shorten_for_rehearsal([whole])
-    assert [member.cell for member in short.members] == [member.cell for member in whole.members]
+    assert [replicate.cell for replicate in short.replicates] == [replicate.cell for replicate in whole.replicates]
     assert 0 < len(short.runs()) <= len(whole.runs())
     assert not short.runs().keys() & whole.runs().keys()
     for key, spec in short.runs().items():
@@ -50,9 +50,9 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
 def test_runs_that_differ_in_memory_have_separate_short_runs(field: str) -> None:
     """Check that a rehearsal has separate short runs for settings that need different amounts of memory."""
     whole = expand_table("5b", "imagenet", seeds=1, cell="byol")
-    (member,) = whole.members
-    assert isinstance(member.evaluation, LinearSpec)
-    other = replace(member.evaluation, **{field: {"batch": 2048, "learning_rates": (0.1, 0.2)}[field]})
-    both = replace(whole, members=(member, replace(member, cell="other", evaluation=other)))
+    (replicate,) = whole.replicates
+    assert isinstance(replicate.evaluation, LinearSpec)
+    other = replace(replicate.evaluation, **{field: {"batch": 2048, "learning_rates": (0.1, 0.2)}[field]})
+    both = replace(whole, replicates=(replicate, replace(replicate, cell="other", evaluation=other)))
     (short,) = shorten_for_rehearsal([both])
-    assert len({one.evaluation_key for one in short.members}) == 2
+    assert len({one.evaluation_key for one in short.replicates}) == 2

@@ -145,12 +145,12 @@ def _recorded_keys(table: str) -> dict[str, dict[str, dict[str, dict[str, str]]]
 
 
 def _keys(expansion: ExpandedTable) -> dict[str, str]:
-    return {member.cell: member.subject_key for member in expansion.members}
+    return {replicate.cell: replicate.subject_key for replicate in expansion.replicates}
 
 
 def _measured(expansion: ExpandedTable) -> dict[str, str]:
     """Return, for each cell, the key of the run that measures its accuracy: an evaluation or a supervised training."""
-    return {member.cell: member.evaluation_key for member in expansion.members}
+    return {replicate.cell: replicate.evaluation_key for replicate in expansion.replicates}
 
 
 @pytest.mark.parametrize("table", PAPER)
@@ -252,21 +252,21 @@ SAID: dict[tuple[str, str], Said] = {
 def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTable], table: str, column: str) -> None:
     """Check that the settings printed in a table's row are those with which the row's network is trained."""
     rows = _labels(table, column)
-    for member in paper_scale[table].members:
-        if isinstance(member.subject, PretrainSpec):
-            assert SAID[table, column](member.subject) == rows[member.cell], member.cell
+    for replicate in paper_scale[table].replicates:
+        if isinstance(replicate.subject, PretrainSpec):
+            assert SAID[table, column](replicate.subject) == rows[replicate.cell], replicate.cell
 
 
 def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of Table 7 says whether its linear evaluation uses extra augmentations and regularisation."""
     views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
-    for member in paper_scale["7"].members:
-        evaluation, subject = member.evaluation, member.subject
+    for replicate in paper_scale["7"].replicates:
+        evaluation, subject = replicate.evaluation, replicate.subject
         assert isinstance(evaluation, LinearSpec)
         assert isinstance(subject, PretrainSpec)
-        assert evaluation.data.view == (subject.data.views.first if views[member.cell] else None)
+        assert evaluation.data.view == (subject.data.views.first if views[replicate.cell] else None)
         changed = (evaluation.logit_clip, evaluation.logit_penalty)
-        assert changed == ((20.0, 1e-2) if logits[member.cell] else (None, 0.0))
+        assert changed == ((20.0, 1e-2) if logits[replicate.cell] else (None, 0.0))
 
 
 TITLED: dict[str, Said] = {
@@ -282,9 +282,9 @@ def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expanded
     """Check that the title above a group of table columns describes the runs in these columns."""
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
-    for member in paper_scale[table].members:
-        assert isinstance(member.subject, PretrainSpec)
-        assert TITLED[table](member.subject) == titles[member.cell], member.cell
+    for replicate in paper_scale[table].replicates:
+        assert isinstance(replicate.subject, PretrainSpec)
+        assert TITLED[table](replicate.subject) == titles[replicate.cell], replicate.cell
 
 
 @pytest.mark.parametrize(("table", "column"), [(t, c) for t in table_ids() for c in _layout(t).settings])
@@ -323,7 +323,7 @@ def _difference(one: PretrainSpec, other: PretrainSpec) -> set[str]:
 
 def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
-    runs = [m.subject for m in paper_scale["simclr_steps"].members if isinstance(m.subject, PretrainSpec)]
+    runs = [m.subject for m in paper_scale["simclr_steps"].replicates if isinstance(m.subject, PretrainSpec)]
     steps = [_difference(one, other) for one, other in pairwise(runs)]
     assert steps == [{"objective.scaled"}, {"model.projector"}, {"model.projector"}, {"model.output_norm"}]
     keys = list(_keys(paper_scale["simclr_steps"]).values())
@@ -333,7 +333,7 @@ def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
 
 def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
-    baseline = next(m.subject for m in paper_scale["5b"].members if m.cell == "byol")
+    baseline = next(m.subject for m in paper_scale["5b"].replicates if m.cell == "byol")
     assert isinstance(baseline, PretrainSpec)
     for table, prefixes in {
         "5a": ("objective.target", "objective.tau_base"),
@@ -348,9 +348,9 @@ def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, Expande
         "21": ("objective.target", "objective.tau_base", "optimizer.predictor_multiplier"),
         "22": ("objective.target", "objective.tau_base", "optimizer.pr"),
     }.items():
-        for member in paper_scale[table].members:
-            if isinstance(member.subject, PretrainSpec) and not member.cell.startswith("simclr"):
-                assert all(key.startswith(prefixes) for key in _difference(baseline, member.subject)), member.cell
+        for replicate in paper_scale[table].replicates:
+            if isinstance(replicate.subject, PretrainSpec) and not replicate.cell.startswith("simclr"):
+                assert all(key.startswith(prefixes) for key in _difference(baseline, replicate.subject)), replicate.cell
 
 
 @pytest.mark.parametrize("profile", profile_names())
@@ -359,7 +359,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
     for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
         rows = _labels(table, column)
         runs = {
-            m.cell: m.subject for m in expand_table(table, profile, 1).members if isinstance(m.subject, PretrainSpec)
+            m.cell: m.subject for m in expand_table(table, profile, 1).replicates if isinstance(m.subject, PretrainSpec)
         }
         cells = sorted((cell for cell in runs if "simclr" not in cell), key=lambda cell: float(str(rows[cell])))
         values = [float(str(SAID[table, column](runs[cell]))) for cell in cells]

@@ -26,9 +26,9 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     layout = _layout(table)
     groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
     transfers = [
-        (member.cell, member.evaluation.data.dataset)
-        for member in expand_table(table, profile).members
-        if isinstance(member.evaluation, LogisticSpec | ChoiceSpec) and member.evaluation.evaluation == "transfer"
+        (replicate.cell, replicate.evaluation.data.dataset)
+        for replicate in expand_table(table, profile).replicates
+        if isinstance(replicate.evaluation, LogisticSpec | ChoiceSpec) and replicate.evaluation.evaluation == "transfer"
     ]
     assert len(transfers) == {"3": 60, "13": 33}[table]
     for cell, dataset in transfers:
@@ -39,21 +39,21 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
 def test_the_rows_name_the_protocol_and_the_method() -> None:
     """Check that the rows of Table 3 name the protocol and the method of their runs."""
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
-    for member in expand_table("3", "imagenet").members:
-        logistic, subject = isinstance(member.evaluation, LogisticSpec), member.subject
-        assert rows[member.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
+    for replicate in expand_table("3", "imagenet").replicates:
+        logistic, subject = isinstance(replicate.evaluation, LogisticSpec), replicate.subject
+        assert rows[replicate.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
         if isinstance(subject, UntrainedEncoderSpec):
-            assert (rows[member.cell]["method"], subject.encoder) == ("Random init", "resnet50")
+            assert (rows[replicate.cell]["method"], subject.encoder) == ("Random init", "resnet50")
             continue
         assert isinstance(subject, PretrainSpec)
-        assert rows[member.cell]["method"] == ("BYOL" if subject.objective.predictor else "SimCLR (repro)")
+        assert rows[replicate.cell]["method"] == ("BYOL" if subject.objective.predictor else "SimCLR (repro)")
         assert (subject.schedule.epochs, subject.data.dataset) == (1000, "imagenet")
 
 
 def test_the_two_tables_share_runs() -> None:
     """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
     three, thirteen = (
-        {m.cell: m.evaluation_key for m in expand_table(table, "imagenet").members} for table in ("3", "13")
+        {m.cell: m.evaluation_key for m in expand_table(table, "imagenet").replicates} for table in ("3", "13")
     )
     pairs = {cell: cell.replace("linear_byol", "byol_imagenet") for cell in three if cell.startswith("linear_byol")}
     assert {cell for cell, other in pairs.items() if thirteen.get(other) != three[cell]} == {"linear_byol_voc2007"}

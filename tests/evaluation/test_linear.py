@@ -200,13 +200,13 @@ def test_heads_start_with_equal_weights(spec: LinearSpec, digits: Dataset) -> No
 def test_the_training_views(digits: Dataset, changed: bool) -> None:
     """Check the training views, both with crops and flips only and with all augmentations of pretraining."""
     table, cell = ("7", "r50x1_aug") if changed else ("5b", "byol")
-    member = expand_table(table, "laptop", 1, cell).members[0]
-    assert isinstance(member.evaluation, LinearSpec)
-    assert isinstance(member.subject, PretrainSpec)
-    task = begun(member.evaluation, digits)
+    replicate = expand_table(table, "laptop", 1, cell).replicates[0]
+    assert isinstance(replicate.evaluation, LinearSpec)
+    assert isinstance(replicate.subject, PretrainSpec)
+    task = begun(replicate.evaluation, digits)
     features, labels = next(task.feed(0))
     task.close()
-    spec, pretraining = member.evaluation, member.subject.data.views.first
+    spec, pretraining = replicate.evaluation, replicate.subject.data.views.first
     view = replace(pretraining, crop_area=spec.data.crop_area, flip=spec.data.flip)
     if not changed:
         view = replace(view, jitter=0.0, grayscale=0.0, blur=0.0, solarize=0.0)

@@ -29,9 +29,9 @@ from harness.training.distributed import Ranks
 
 
 def _specs() -> tuple[ChoiceSpec, FinetuneSpec]:
-    member = expand_table("2a", "laptop", seeds=1, cell="byol_1pct").members[0]
-    assert isinstance(member.evaluation, ChoiceSpec)
-    return member.evaluation, member.candidates[0]
+    replicate = expand_table("2a", "laptop", seeds=1, cell="byol_1pct").replicates[0]
+    assert isinstance(replicate.evaluation, ChoiceSpec)
+    return replicate.evaluation, replicate.candidates[0]
 
 
 SPEC, CANDIDATE = _specs()

@@ -72,16 +72,16 @@ def test_a_toy_evaluation_from_its_cell_to_its_number(
     for name, value in (("ROOT", root), ("HOME", home), ("DATA", data)):
         monkeypatch.setenv(f"HARNESS_{name}", str(value))
 
-    (member,) = expand_table("toy", "laptop").members
+    (replicate,) = expand_table("toy", "laptop").replicates
     assert main(["plan", "toy", "--json"]) == 0
     (planned,) = json.loads(capsys.readouterr().out)["runs"]
-    assert (planned["kind"], planned["key"]) == ("nearest_mean", member.evaluation_key)
+    assert (planned["kind"], planned["key"]) == ("nearest_mean", replicate.evaluation_key)
 
     runs = RunsFolder(home / "runs")
-    write_spec(runs, member.subject)
-    key = write_spec(runs, member.evaluation)
+    write_spec(runs, replicate.subject)
+    key = write_spec(runs, replicate.evaluation)
     record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
-    assert (record.state, key) == ("done", member.evaluation_key)
+    assert (record.state, key) == ("done", replicate.evaluation_key)
     assert record.results["toy.top1"] > 50, "this evaluation must tell most digits apart"
 
     assert main(["report", "toy"]) == 0

@@ -92,7 +92,7 @@ def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext,
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a supervised pretraining scores the test images with its own classifier and saves its encoder."""
-    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].subject
     assert isinstance(subject, PretrainSpec)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
     record = execute_run(write_spec(runs, subject), place)
@@ -125,13 +125,13 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
 
 def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> None:
     """Check that the better of two fine-tunings is chosen on the held-out split and tested without retraining."""
-    member = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
-    encoder = replace(member.subject, seed=3)
+    replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
+    encoder = replace(replicate.subject, seed=3)
     write_spec(runs, encoder)
-    first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in member.candidates)
-    assert isinstance(member.evaluation, ChoiceSpec)
+    first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in replicate.candidates)
+    assert isinstance(replicate.evaluation, ChoiceSpec)
     keys = (run_key(first), run_key(second))
-    choice = replace(member.evaluation, subject=run_key(encoder), candidates=keys)
+    choice = replace(replicate.evaluation, subject=run_key(encoder), candidates=keys)
     key = write_spec(runs, choice)
     write_spec(runs, first)
     with pytest.raises(RuntimeError, match=f"candidate {keys[0]} has not finished"):
@@ -156,7 +156,7 @@ def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> No
 
 def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
     """Return a supervised pretraining that has the same network as a fine-tuning, for use as argument of `_top1`."""
-    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].subject
     assert isinstance(subject, PretrainSpec)
     assert subject.data.image_size == spec.data.image_size
     return subject
@@ -164,18 +164,18 @@ def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
 
 def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
     """Check that a diverged fine-tuning is never selected as the best, and that nothing is tested if all diverged."""
-    member = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").members[0]
-    write_spec(runs, member.subject)
-    good = replace(member.candidates[0], epochs=1)
+    replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
+    write_spec(runs, replicate.subject)
+    good = replace(replicate.candidates[0], epochs=1)
     bad = replace(good, learning_rate=1e30)
     keys = tuple(write_spec(runs, one) for one in (bad, good))
     assert execute_run(keys[0], place).state == "diverged"
     execute_run(keys[1], place)
-    choice = write_spec(runs, replace(member.evaluation, candidates=keys))
+    choice = write_spec(runs, replace(replicate.evaluation, candidates=keys))
     record = execute_run(choice, place)
     assert record.selection["scores"][0] is None
     assert keys[1] in str(record.selection["chosen"])
-    none = execute_run(write_spec(runs, replace(member.evaluation, candidates=keys[:1])), place)
+    none = execute_run(write_spec(runs, replace(replicate.evaluation, candidates=keys[:1])), place)
     assert (none.state, none.error, none.results) == ("diverged", "all 1 candidates diverged", {})
     assert not (runs.attempt_folder(none.key) / "selection.json").exists()
 

@@ -100,12 +100,12 @@ def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest
     """Check that the best fine-tuning can be selected and tested only after all fine-tunings have finished."""
     from harness.tracking.spec_file import write_spec  # noqa: PLC0415
 
-    member = expand_table("fractions", "laptop", seeds=1, cell="supervised_2").members[0]
-    candidate = replace(member.candidates[0], epochs=3)
-    choice = replace(member.evaluation, candidates=(run_key(candidate),))
-    with pytest.raises(ConfigError, match=f"evaluates {member.subject_key}, which has no encoder"):
+    replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_2").replicates[0]
+    candidate = replace(replicate.candidates[0], epochs=3)
+    choice = replace(replicate.evaluation, candidates=(run_key(candidate),))
+    with pytest.raises(ConfigError, match=f"evaluates {replicate.subject_key}, which has no encoder"):
         train_spec_file(written(candidate, tmp_path), "cpu", 1, tmp_path, data)
-    write_spec(RunsFolder(tmp_path / "runs"), member.subject)
+    write_spec(RunsFolder(tmp_path / "runs"), replicate.subject)
     with pytest.raises(ConfigError, match=f"needs candidate {run_key(candidate)}, which has not finished"):
         train_spec_file(written(choice, tmp_path), "cpu", 1, tmp_path, data)
     assert train_spec_file(written(candidate, tmp_path), "cpu", 1, tmp_path, data) == 0

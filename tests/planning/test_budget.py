@@ -50,10 +50,14 @@ class Graph:
         self.states = states or {}
         self.asked = 0
         for expansion in expansions:
-            for member in expansion.members:
-                self.subjects[member.subject_key] = member.subject
-                tried = {run_key(candidate): candidate for candidate in member.candidates}
-                own = {member.subject_key: member.subject, **tried, member.evaluation_key: member.evaluation}
+            for replicate in expansion.replicates:
+                self.subjects[replicate.subject_key] = replicate.subject
+                tried = {run_key(candidate): candidate for candidate in replicate.candidates}
+                own = {
+                    replicate.subject_key: replicate.subject,
+                    **tried,
+                    replicate.evaluation_key: replicate.evaluation,
+                }
                 for key, spec in own.items():
                     if isinstance(spec, UntrainedEncoderSpec | ImportedEncoderSpec):
                         continue
@@ -183,7 +187,7 @@ def test_a_budget_buys_the_cheapest_table_first(situation: tuple[list[str], dict
 
 def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
     """Return a plan in which every run costs a whole number of hours."""
-    spec = next(member.evaluation for member in tables()["5b"].members)
+    spec = next(replicate.evaluation for replicate in tables()["5b"].replicates)
     runs = []
     for number, one in enumerate(costs):
         cells = tuple(f"table{name}:cell" for name, numbers in wants.items() if number in numbers)

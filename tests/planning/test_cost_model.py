@@ -78,7 +78,7 @@ def test_costs_file_has_every_encoder() -> None:
 
 def pretraining(cell: str) -> PretrainSpec:
     """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
-    subject = expand_table("5b", "laptop", seeds=1, cell=cell).members[0].subject
+    subject = expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0].subject
     assert isinstance(subject, PretrainSpec)
     return subject
 
@@ -100,7 +100,7 @@ def test_cost_of_a_pretraining(cell: str) -> None:
 
 def test_cost_of_a_supervised_pretraining() -> None:
     """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
-    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").members[0].subject
+    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].subject
     assert isinstance(spec, PretrainSpec)
     state = initial_state(spec)
     with FlopCounterMode(display=False) as counter:
@@ -116,19 +116,19 @@ def test_cost_of_a_supervised_pretraining() -> None:
 
 def test_cost_of_a_linear_evaluation() -> None:
     """Check that a linear evaluation costs one forward pass per training image and epoch, and one per scored image."""
-    member = expand_table("5b", "laptop", seeds=1, cell="byol").members[0]
-    spec = member.evaluation
+    replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
+    spec = replicate.evaluation
     forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
     heads = 2 * 5 * 64 * 10
     expected = spec.epochs * 1097 * (forward + 3 * heads) + 700 * (forward + heads)
-    assert estimate_cost(spec, {spec.subject: member.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, {spec.subject: replicate.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
     untrained = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     assert estimate_cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
 def test_cost_of_a_fine_tuning() -> None:
     """Check the costs of a fine-tuning, and of the single test of the best network, against torch's FLOP counter."""
-    member = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").members[0]
+    replicate = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").replicates[0]
     network = Classifier(ResNet("resnet_tiny", 1, "batch"), 10)
     with FlopCounterMode(display=False) as forward:
         network(torch.zeros(1, 3, 16, 16))
@@ -136,23 +136,23 @@ def test_cost_of_a_fine_tuning() -> None:
         network(torch.zeros(1, 3, 16, 16)).sum().backward()
     first = network.encoder.conv1.weight.numel() * 8 * 8
     once, trained = forward.get_total_flops(), both.get_total_flops() + 2 * first
-    candidate, subjects = member.candidates[0], {member.subject_key: member.subject}
+    candidate, subjects = replicate.candidates[0], {replicate.subject_key: replicate.subject}
     found = estimate_cost(candidate, subjects, SCALE)
     assert found.flops == pytest.approx(candidate.epochs * 110 * trained + 200 * once, rel=1e-12)
     weights = sum(parameter.numel() for parameter in network.parameters())
     assert (found.temporary_bytes, found.kept_bytes) == pytest.approx((4 * 4 * weights, 4 * weights), rel=1e-3), (
         "the cost model ignores the bias of the classifier"
     )
-    assert estimate_cost(member.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, (
+    assert estimate_cost(replicate.evaluation, subjects, SCALE).kept_bytes == found.kept_bytes, (
         "the chosen network is kept"
     )
-    assert estimate_cost(member.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
+    assert estimate_cost(replicate.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
 
 
 def test_cost_of_a_logistic_evaluation() -> None:
     """Check that a logistic regression costs one forward pass per image and the matrix products of its fits."""
-    member = expand_table("3", "laptop", cell="linear_byol_pets").members[0]
-    found = estimate_cost(member.evaluation, {member.subject_key: member.subject}, SCALE)
+    replicate = expand_table("3", "laptop", cell="linear_byol_pets").replicates[0]
+    found = estimate_cost(replicate.evaluation, {replicate.subject_key: replicate.subject}, SCALE)
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
     fits = PASSES_PER_FIT * (45 * 120 + 150) * (2 * 64 * 5) * 2
     assert found.flops == pytest.approx(passes + fits, rel=1e-12)
@@ -162,16 +162,16 @@ def test_cost_of_a_logistic_evaluation() -> None:
 
 def test_cost_of_a_choice_that_trains_again() -> None:
     """Check that retraining and testing the best candidate costs one training and one pass over the test images."""
-    member = expand_table("3", "laptop", cell="finetune_random_voc2007").members[0]
-    others = member.specs
-    (one, *_), chosen = member.candidates, estimate_cost(member.evaluation, others, SCALE)
+    replicate = expand_table("3", "laptop", cell="finetune_random_voc2007").replicates[0]
+    others = replicate.specs
+    (one, *_), chosen = replicate.candidates, estimate_cost(replicate.evaluation, others, SCALE)
     candidate = estimate_cost(one, others, SCALE)
     seen = one.steps * one.batch
     forward = candidate.flops / (3 * seen + 30)
     assert chosen.flops == pytest.approx(forward * (3 * seen + 50), rel=1e-12)
     assert chosen.disk_bytes == candidate.temporary_bytes > 0, "neither keeps its network, only checkpoints"
     longer = replace(one, epochs=10, steps=None)
-    evaluation = replace(member.evaluation, candidates=("longer", *member.evaluation.candidates))
+    evaluation = replace(replicate.evaluation, candidates=("longer", *replicate.evaluation.candidates))
     again = estimate_cost(evaluation, {**others, "longer": longer}, SCALE)
     assert again.flops == pytest.approx(forward * (3 * 10 * 150 + 50), rel=1e-12)
 
@@ -216,7 +216,7 @@ def test_disk_space_of_a_pretraining() -> None:
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an encoder or image size that costs.yaml lacks gets the same cost as if it were listed."""
     spec = pretraining("byol")
-    evaluation: LinearSpec = expand_table("5b", "laptop", seeds=1, cell="byol").members[0].evaluation
+    evaluation: LinearSpec = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0].evaluation
     others = {evaluation.subject: spec}
     listed = [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)]
     known = read_network_costs().encoders["resnet_tiny_x1"]
@@ -281,22 +281,22 @@ def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
     """Check that costs are known for the image sizes at which profiles train segmentation, detection and depth."""
-    for member in expand_table(table, profile, 1).members:
-        for key, spec in member.specs.items():
-            assert estimate_cost(spec, member.specs, SCALE).flops > 0, key
+    for replicate in expand_table(table, profile, 1).replicates:
+        for key, spec in replicate.specs.items():
+            assert estimate_cost(spec, replicate.specs, SCALE).flops > 0, key
 
 
 def test_cost_of_a_segmentation() -> None:
     """Check that a segmentation costs three forward passes per training image, and one per scored image."""
-    member = expand_table("4a", "laptop", 1, "byol_segmentation").members[0]
-    one = member.candidates[0]
+    replicate = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0]
+    one = replicate.candidates[0]
     assert isinstance(one, SegmentationSpec)
     figure = read_network_costs().scenes["segmentation"]["resnet_tiny_x1"]
     pass_flops = 2 * figure.multiply_adds[f"{one.crop}x{one.crop}"]
-    found = estimate_cost(one, member.specs, SCALE)
+    found = estimate_cost(one, replicate.specs, SCALE)
     assert found.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 30), rel=1e-12)
     assert found.form == WorkloadShape("segmentation", "resnet_tiny_x1", one.crop)
-    chosen = estimate_cost(member.evaluation, member.specs, SCALE)
+    chosen = estimate_cost(replicate.evaluation, replicate.specs, SCALE)
     assert chosen.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 50), rel=1e-12)
     assert chosen.form == WorkloadShape("choice", "resnet_tiny_x1", one.crop)
     assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
@@ -304,19 +304,19 @@ def test_cost_of_a_segmentation() -> None:
 
 def test_cost_of_a_depth_estimation() -> None:
     """Check that depth estimation costs three forward passes per training image, and one per test image."""
-    member = expand_table("4b", "laptop", 1, "byol").members[0]
-    spec = member.evaluation
+    replicate = expand_table("4b", "laptop", 1, "byol").replicates[0]
+    spec = replicate.evaluation
     assert isinstance(spec, DepthSpec)
     height, width = spec.crop
     forward = 2 * read_network_costs().scenes["depth"]["resnet_tiny_x1"].multiply_adds[f"{height}x{width}"]
     expected = forward * (3 * spec.steps * spec.batch + 10)
-    assert estimate_cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, replicate.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
 def test_cost_of_a_detection() -> None:
     """Check the cost of a detection run against a plain sum over its images and regions."""
-    member = expand_table("4a", "laptop", 1, "byol_detection").members[0]
-    spec = member.evaluation
+    replicate = expand_table("4a", "laptop", 1, "byol_detection").replicates[0]
+    spec = replicate.evaluation
     assert isinstance(spec, DetectionSpec)
     figure = read_network_costs().scenes["detection"]["resnet_tiny_x1"]
     maps = figure.multiply_adds[f"{3 * spec.test_edge // 4}x{spec.test_edge}"]
@@ -324,14 +324,14 @@ def test_cost_of_a_detection() -> None:
     area = sum((edge / spec.test_edge) ** 2 for edge in edges) / len(edges)
     trained, tested = 3 * (maps * area + spec.samples * figure.region), maps + 1000 * figure.region
     expected = 2 * (spec.steps * spec.batch * trained + 50 * tested)
-    assert estimate_cost(spec, member.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
-    frozen = estimate_cost(replace(spec, frozen=True), member.specs, SCALE).flops
+    assert estimate_cost(spec, replicate.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
+    frozen = estimate_cost(replace(spec, frozen=True), replicate.specs, SCALE).flops
     assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch * 2 * maps * area, rel=1e-6)
 
 
 def test_a_crop_size_without_costs_is_refused() -> None:
     """Check that a plan refuses a crop size of unknown cost instead of leaving the run out."""
-    member = expand_table("4b", "laptop", 1, "byol").members[0]
-    spec = replace(member.evaluation, crop=(60, 60))
+    replicate = expand_table("4b", "laptop", 1, "byol").replicates[0]
+    spec = replace(replicate.evaluation, crop=(60, 60))
     with pytest.raises(ConfigError, match=r"costs\.yaml: has no cost of depth by resnet_tiny_x1 at 60x60 px"):
-        estimate_cost(spec, member.specs, SCALE)
+        estimate_cost(spec, replicate.specs, SCALE)

@@ -24,7 +24,7 @@ from harness.training.compilation import compile_networks
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import initial_state
 
-BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").members[0].subject
+BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0].subject
 LARGE = pytest.mark.calibrate
 
 
@@ -106,8 +106,8 @@ def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
     """Check the predicted memory of an evaluation (weights and largest activations) against torch's count."""
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
 
-    (member,) = expand_table("5b", "imagenet", seeds=1, cell="byol").members
-    assert isinstance(member.evaluation, LinearSpec)
+    (replicate,) = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates
+    assert isinstance(replicate.evaluation, LinearSpec)
     images, tracker, network = 32, new_tracker(), ResNet(encoder, width, "batch").eval()
     shapes_alone = FakeTensorMode()
     leave_shapes(network, shapes_alone)
@@ -115,8 +115,8 @@ def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
         tracker.track_external(network)
         with tracker:
             network(torch.empty(images, 3, 224, 224))
-    subject = {member.subject_key: declared(encoder, width, 224, images)}
-    needed = peak_gpu_bytes(replace(member.evaluation, batch=images), subject, 1) - CUDA_OVERHEAD_BYTES
+    subject = {replicate.subject_key: declared(encoder, width, 224, images)}
+    needed = peak_gpu_bytes(replace(replicate.evaluation, batch=images), subject, 1) - CUDA_OVERHEAD_BYTES
     found = float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
     assert found <= needed * 1.05, (found, needed)
     assert needed <= found * 2, (found, needed)
@@ -130,8 +130,10 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     the images, features and classes, so that each side of every matrix is 20 times shorter.
     """
     facts, encoder = DATASETS[dataset], read_network_costs().encoders["resnet50_x1"]
-    member = next(one for one in expand_table("3", "imagenet", 1).members if one.evaluation.data.dataset == dataset)
-    needed = peak_gpu_bytes(member.evaluation, {member.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
+    replicate = next(
+        one for one in expand_table("3", "imagenet", 1).replicates if one.evaluation.data.dataset == dataset
+    )
+    needed = peak_gpu_bytes(replicate.evaluation, {replicate.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
     monkeypatch.setattr(pca, "CHUNK_ROWS", pca.CHUNK_ROWS // 20)
     torch.manual_seed(0)

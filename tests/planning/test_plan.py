@@ -48,8 +48,8 @@ def test_the_record_decides_whether_a_run_is_repeated(
     planned: Planning, write: Writing, two_cells: ExpandedTable, state: str, status: str, finished: bool
 ) -> None:
     """Check that runs that are done or diverged are not repeated, while interrupted, failed and retired ones are."""
-    write(two_cells.members[0].evaluation, state)
-    run = next(run for run in planned(two_cells).runs if run.key == two_cells.members[0].evaluation_key)
+    write(two_cells.replicates[0].evaluation, state)
+    run = next(run for run in planned(two_cells).runs if run.key == two_cells.replicates[0].evaluation_key)
     assert (run.status, run.finished) == (status, finished)
     assert (run in planned(two_cells).missing) is not finished
 
@@ -58,7 +58,7 @@ def test_evaluations_of_a_diverged_run_have_diverged(
     planned: Planning, write: Writing, two_cells: ExpandedTable
 ) -> None:
     """Check that evaluations of a diverged run count as diverged, because there is no encoder to evaluate."""
-    write(two_cells.members[0].subject, "diverged")
+    write(two_cells.replicates[0].subject, "diverged")
     plan = planned(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
     assert statuses(plan, "simclr") == ("missing", "missing")
@@ -68,7 +68,7 @@ def test_reading_the_status_writes_nothing(
     planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that reading the status of runs changes no file or folder, so that it works in a read-only HARNESS_HOME."""
-    lease = hold(two_cells.members[0].subject_key).folder / "lease.json"
+    lease = hold(two_cells.replicates[0].subject_key).folder / "lease.json"
     lease.write_text(json.dumps({"host": "elsewhere", "pid": 1, "began": "1", "space": "elsewhere"}))
 
     def times() -> dict[Path, int]:
@@ -83,18 +83,18 @@ def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writi
     """Check that the run that selects the best fine-tuning counts as diverged only if the pretraining diverged."""
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
     assert [run.kind for run in planned(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
-    member = cell.members[0]
-    write(member.subject, "done")
-    write(member.candidates[0], "diverged")
+    replicate = cell.replicates[0]
+    write(replicate.subject, "done")
+    write(replicate.candidates[0], "diverged")
     assert [run.status for run in planned(cell).runs] == ["done", "diverged", "missing", "missing"]
-    write(member.subject, "diverged")
+    write(replicate.subject, "diverged")
     assert [run.status for run in planned(cell).runs] == ["diverged"] * 4
 
 
 def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that a second table with the same cells adds no run, and that the runs of both are counted as shared."""
-    members = tuple(replace(member, table="21") for member in two_cells.members)
-    other = replace(two_cells, table="21", members=members)
+    replicates = tuple(replace(replicate, table="21") for replicate in two_cells.replicates)
+    other = replace(two_cells, table="21", replicates=replicates)
     alone, both = planned(two_cells), planned(two_cells, other)
     assert [run.key for run in both.runs] == [run.key for run in alone.runs]
     assert (alone.runs_before_sharing, both.runs_before_sharing) == (5, 10)
@@ -103,8 +103,8 @@ def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: Expan
 
 def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that a run's MLflow tags name each table and all of its cells that use the run, and its first cell."""
-    again = replace(two_cells.members[0], cell="baseline")
-    plan = planned(replace(two_cells, members=(*two_cells.members, again)))
+    again = replace(two_cells.replicates[0], cell="baseline")
+    plan = planned(replace(two_cells, replicates=(*two_cells.replicates, again)))
     assert plan.mlflow_tags()[again.subject_key] == {
         "harness.profile": "laptop",
         "mlflow.runName": "table5b/byol/seed0/pretrain",
@@ -114,8 +114,8 @@ def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells:
 
 def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that each planned run has the requested seed and a positive cost."""
-    shifted: Any = tuple(replace(member, seed=member.seed + 7) for member in two_cells.members)
-    plan = planned(replace(two_cells, members=shifted))
+    shifted: Any = tuple(replace(replicate, seed=replicate.seed + 7) for replicate in two_cells.replicates)
+    plan = planned(replace(two_cells, replicates=shifted))
     assert {run.seed for run in plan.runs} == {7}
     assert all(run.cost.flops > 0 and run.cost.device_hours > 0 and run.cost.disk_bytes > 0 for run in plan.runs)
 
@@ -123,7 +123,7 @@ def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: ExpandedT
 def test_a_plan_without_some_datasets(planned: Planning, write: Writing) -> None:
     """Check that excluding a dataset from a plan removes only its unfinished runs; the count of shared runs stays."""
     table = expand_table("3", "laptop", 1)
-    cell = next(member for member in table.members if member.cell == "linear_byol_dtd")
+    cell = next(replicate for replicate in table.replicates if replicate.cell == "linear_byol_dtd")
     write(cell.evaluation, "done")
     whole = planned(table)
     rest = whole.without_datasets({"dtd-stand-in", "pets-stand-in"})

@@ -25,9 +25,9 @@ from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import Scheduler
 
-MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").members[0]
+MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0]
 
-CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").members[0].evaluation
+CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").replicates[0].evaluation
 
 
 def pretraining(key: str, hours: float) -> PlannedRun:

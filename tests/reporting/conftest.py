@@ -41,11 +41,11 @@ RESULTS = {
 
 def readable(expansion: ExpandedTable) -> ExpandedTable:
     """Replace the run keys by readable ones such as `byol.0`, so that expected outputs do not depend on hashes."""
-    members = tuple(
+    replicates = tuple(
         replace(m, subject_key=f"{m.cell}.{m.seed}", evaluation_key=f"{m.cell}.{m.seed}.linear")
-        for m in expansion.members
+        for m in expansion.replicates
     )
-    return replace(expansion, members=members)
+    return replace(expansion, replicates=replicates)
 
 
 def filled(results: Mapping[str, tuple[str, ...]]) -> MemoryStore:
@@ -106,11 +106,12 @@ def example() -> Callable[..., Table]:
         if table not in table_ids():
             return build_table(layout, None, {}, profile)
         expansion, store = expanded(table, profile), MemoryStore()
-        for member in expansion.members:
-            fates = FATES[state][expansion.cells.index(member.cell) % len(FATES[state])]
-            told, of, to = fates[member.seed % len(fates)], member.subject_key, member.evaluation_key
+        for replicate in expansion.replicates:
+            fates = FATES[state][expansion.cells.index(replicate.cell) % len(FATES[state])]
+            told, of, to = fates[replicate.seed % len(fates)], replicate.subject_key, replicate.evaluation_key
             results = {
-                metric: made_up(member.cell, metric, member.seed) if told == "done" else math.nan for metric in METRICS
+                metric: made_up(replicate.cell, metric, replicate.seed) if told == "done" else math.nan
+                for metric in METRICS
             }
             if told in ("failed", "diverged"):
                 store.runs[of] = TrackedRun(of, "r", told, "")

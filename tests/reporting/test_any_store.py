@@ -80,7 +80,7 @@ def _expansion(profile: str, cell: str | None = None) -> ExpandedTable:
 
 
 def _keys(expansion: ExpandedTable) -> list[str]:
-    return list(dict.fromkeys(key for m in expansion.members for key in (m.subject_key, m.evaluation_key)))
+    return list(dict.fromkeys(key for m in expansion.replicates for key in (m.subject_key, m.evaluation_key)))
 
 
 def _record(key: str, told: Told, started: float) -> Record:
@@ -115,18 +115,18 @@ def _fate(told: list[Told | None]) -> str:
 def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Told | None]) -> None:
     """Check one number of a table, and its state, against the results of all seeds."""
     values, fates, collapsed = {}, [], 0
-    for member in expansion.members:
-        if member.cell != number.cell:
+    for replicate in expansion.replicates:
+        if replicate.cell != number.cell:
             continue
-        evaluation, subject = world.get(member.evaluation_key), world.get(member.subject_key)
+        evaluation, subject = world.get(replicate.evaluation_key), world.get(replicate.subject_key)
         fate = _fate([evaluation, subject])
         if fate == "diverged":
-            values[member.seed] = CHANCE[expansion.profile]
+            values[replicate.seed] = CHANCE[expansion.profile]
         elif fate == "done":
             assert evaluation is not None
             value = evaluation.results.get(number.metric, math.nan)
             if math.isfinite(value):
-                values[member.seed] = value
+                values[replicate.seed] = value
             else:
                 fate = "failed"  # a seed that finished without a number is not part of the mean
         fates.append(fate)
@@ -225,11 +225,11 @@ def renamed() -> Callable[[], ExpandedTable]:
     def make() -> ExpandedTable:
         own = next(number)
         expansion = _expansion("imagenet", "byol")
-        members = (
+        replicates = (
             replace(m, subject_key=f"{own:04}{m.subject_key[4:]}", evaluation_key=f"{own:04}{m.evaluation_key[4:]}")
-            for m in expansion.members
+            for m in expansion.replicates
         )
-        return replace(expansion, members=tuple(members))
+        return replace(expansion, replicates=tuple(replicates))
 
     return make
 
@@ -292,7 +292,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
     world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), good)
     _fill(store, world)
     _check_all(expansion, LiveResults(store, None), world)
-    first, second, third = (member.evaluation_key for member in expansion.members[:3])
+    first, second, third = (replicate.evaluation_key for replicate in expansion.replicates[:3])
     world |= {first: Told("retired", good.results), second: None, third: Told("done", dict.fromkeys(METRICS, 60.0))}
     store.delete(_record(second, good, 0.0))
     for key in (first, third):
@@ -300,7 +300,7 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
         assert told is not None
         store.put(_record(key, told, 9_000.0), [], "2", {})
     table = _check_all(expansion, LiveResults(store, None), world)
-    assert table.numbers[expansion.members[0].cell, METRICS[0]].status == "partial"
+    assert table.numbers[expansion.replicates[0].cell, METRICS[0]].status == "partial"
 
 
 def test_these_checks_detect_a_wrong_number() -> None:
@@ -309,7 +309,7 @@ def test_these_checks_detect_a_wrong_number() -> None:
     store = MemoryStore()
     world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), Told("done", dict.fromkeys(METRICS, 50.0)))
     _fill(store, world)
-    key = expansion.members[0].evaluation_key
+    key = expansion.replicates[0].evaluation_key
     store.runs[key] = TrackedRun(key, "run", "done", "1", dict.fromkeys(METRICS, 50.5))
     with pytest.raises(AssertionError):
         _check_all(expansion, LiveResults(store, None), world)

@@ -20,7 +20,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
     """Check what `harness explain` shows about a partly finished cell, both as JSON and as text."""
     runs, store = RunsFolder(tmp_path / "runs"), MemoryStore("sqlite:///x")
     expansion = expand_table("5b", "laptop", 2, "byol")
-    done = expansion.members[0]
+    done = expansion.replicates[0]
     for key, kind, results in (
         (done.subject_key, "pretrain", {"pretrain.loss": 0.5}),
         (done.evaluation_key, "linear", {"linear_imagenet.top1": 90.0}),
@@ -52,7 +52,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
     assert first["runs"]["subject"]["flags"] == {"collapsed": False}
     assert first["runs"]["subject"]["mlflow_run"] == f"memory-{done.subject_key}"
     unfinished = second["runs"]["subject"]
-    assert unfinished["key"] == expansion.members[1].subject_key
+    assert unfinished["key"] == expansion.replicates[1].subject_key
     assert unfinished["mlflow_run"] is None
     assert "state" not in unfinished
     text = "\n".join(format_explanation(facts))
@@ -64,9 +64,9 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
 def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -> None:
     """Check that `harness explain` uses the results in MLflow if HARNESS_HOME does not contain the runs."""
     expansion, store = expand_table("5b", "laptop", 1, "byol"), MemoryStore()
-    (member,) = expansion.members
+    (replicate,) = expansion.replicates
     told = {"linear_imagenet.top1": 42.0}
-    store.runs[member.evaluation_key] = TrackedRun(member.evaluation_key, "run", "done", "", told, {"odd": True})
+    store.runs[replicate.evaluation_key] = TrackedRun(replicate.evaluation_key, "run", "done", "", told, {"odd": True})
     (seed,) = explain_cell(expansion, "byol", LiveResults(store, None))["seeds"]
     evaluation = seed["runs"]["evaluation"]
     assert (evaluation["state"], evaluation["results"], evaluation["flags"]) == ("done", told, {"odd": True})
@@ -77,8 +77,10 @@ def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
     """Check that a supervised training, which evaluates itself, has no separate evaluation."""
     expansion, store = expand_table("9", "laptop", 1, "supervised_50x1"), MemoryStore()
-    (member,) = expansion.members
-    store.runs[member.subject_key] = TrackedRun(member.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {})
+    (replicate,) = expansion.replicates
+    store.runs[replicate.subject_key] = TrackedRun(
+        replicate.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {}
+    )
     facts = explain_cell(expansion, "supervised_50x1", LiveResults(store, None))
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"

@@ -145,7 +145,7 @@ def test_the_loss_of_every_pretraining_is_drawn(small: Report) -> None:
     drawn = {str(one.attributes["data-curves"]): one for one in root.all("section") if "data-curves" in one.attributes}
     (expansion,) = small.expansions
     for cell in expansion.cells:
-        keys = {member.subject_key for member in expansion.members if member.cell == cell}
+        keys = {replicate.subject_key for replicate in expansion.replicates if replicate.cell == cell}
         lines = list(drawn[f"5b:{cell}"].all("polyline")) if f"5b:{cell}" in drawn else []
         assert len(lines) == sum(key in small.results.find(keys) for key in keys)
         for line in lines:

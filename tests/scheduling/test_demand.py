@@ -124,8 +124,8 @@ def test_a_rehearsal_requests_the_resources_of_the_real_runs(planned: Callable[.
     short = shorten_for_rehearsal([once])
     asked = RehearsedRuns(plan, map_short_to_full_keys(short, [once])).demands(site, gpus)
     real = resource_demands(plan, site, gpus)
-    for quick, member in zip(short[0].members, once.members, strict=True):
-        assert [asked[key] for key in quick.keys] == [real[key] for key in member.keys]
+    for quick, replicate in zip(short[0].replicates, once.replicates, strict=True):
+        assert [asked[key] for key in quick.keys] == [real[key] for key in replicate.keys]
     finished = replace(plan, runs=tuple(replace(run, status="done") for run in plan.runs))
     assert RehearsedRuns(finished, map_short_to_full_keys(short, [once])).demands(site, gpus) == asked
 

@@ -102,7 +102,7 @@ def test_nothing_is_written_into_a_run_that_cannot_be_read(
     driven: Callable[..., DriverOutcome], runs: RunsFolder, two_cells: ExpandedTable
 ) -> None:
     """Check that nothing is written into the folder of a run whose record is unreadable."""
-    folder = runs.attempt_folder(two_cells.members[0].subject_key)
+    folder = runs.attempt_folder(two_cells.replicates[0].subject_key)
     folder.mkdir(parents=True)
     (folder / "record.json").write_text("{")
     driven(finish)

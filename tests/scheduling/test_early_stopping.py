@@ -45,7 +45,9 @@ class Driver:
     def declare(self, *options: str) -> None:
         over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
         assert main(["search", "byol_r50_300ep", *over, "--name", "mine", "--plan", *options]) == 0
-        self.keys = [member.subject_key for member in expand_table("mine", "laptop").members if member.pretraining]
+        self.keys = [
+            replicate.subject_key for replicate in expand_table("mine", "laptop").replicates if replicate.pretraining
+        ]
 
     def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
         """Start the sweep, or start it again as after a crash of its driver."""

@@ -200,20 +200,20 @@ def test_subjects_of_earlier_sweeps_count(
     planned: Planning, two_cells: ExpandedTable, write: Callable[..., Any]
 ) -> None:
     """Check that an evaluation starts immediately if its encoder was trained in an earlier sweep."""
-    write(two_cells.members[0].subject, "done")
+    write(two_cells.replicates[0].subject, "done")
     plan = planned(two_cells)
-    tune = Tune(plan, {two_cells.members[0].subject_key})
+    tune = Tune(plan, {two_cells.replicates[0].subject_key})
     asked = [tune.ask(), tune.ask()]
     assert [run.kind for run in asked] == ["pretrain", "linear"]
-    assert asked[1].key == two_cells.members[0].evaluation_key
+    assert asked[1].key == two_cells.replicates[0].evaluation_key
 
 
 def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, write: Callable[..., Any]) -> None:
     """Check that the best fine-tuning is selected even if another one diverged in an earlier sweep."""
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
-    write(cell.members[0].subject, "done")
-    write(cell.members[0].candidates[0], "diverged")
-    write(cell.members[0].candidates[1], "done")
+    write(cell.replicates[0].subject, "done")
+    write(cell.replicates[0].candidates[0], "diverged")
+    write(cell.replicates[0].candidates[1], "done")
     plan = planned(cell)
     tune = Tune(plan, _satisfied_dependencies(plan))
     choice = tune.ask()
@@ -221,8 +221,8 @@ def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, w
     tune.end(choice, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.scheduler.skipped == []
-    write(cell.members[0].subject, "diverged")
-    assert cell.members[0].subject_key not in _satisfied_dependencies(planned(cell))
+    write(cell.replicates[0].subject, "diverged")
+    assert cell.replicates[0].subject_key not in _satisfied_dependencies(planned(cell))
 
 
 def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,10 +59,10 @@ def test_two_workers_make_the_same_updates_as_one(
 ) -> None:
     """Check that two workers and one process reach the same losses, weights and batch-norm statistics."""
     key = run_key(photos)
-    member = replace(
-        two_cells.members[0], subject=photos, subject_key=key, evaluation=photos, evaluation_key=key, candidates=()
+    replicate = replace(
+        two_cells.replicates[0], subject=photos, subject_key=key, evaluation=photos, evaluation_key=key, candidates=()
     )
-    plan = planned(replace(two_cells, cells=(member.cell,), members=(member,)))
+    plan = planned(replace(two_cells, cells=(replicate.cell,), replicates=(replicate,)))
     said = list[str]()
     outcome = execute_plan(plan, Site(home=runs.path.parent, data=data, tracking_uri="", workers=2), said.append)
     assert (outcome.failed, outcome.skipped) == ((), ()), said

@@ -14,9 +14,9 @@ def test_shared_candidates_are_always_compared_with_the_same_others() -> None:
     """
     compared: dict[str, set[tuple[str, ...]]] = {}
     for table in table_ids():
-        for member in expand_table(table, "laptop", seeds=1).members:
-            if isinstance(member.evaluation, ChoiceSpec):
-                for key in member.evaluation.candidates:
-                    compared.setdefault(key, set()).add(member.evaluation.candidates)
+        for replicate in expand_table(table, "laptop", seeds=1).replicates:
+            if isinstance(replicate.evaluation, ChoiceSpec):
+                for key in replicate.evaluation.candidates:
+                    compared.setdefault(key, set()).add(replicate.evaluation.candidates)
     assert compared
     assert all(len(candidates) == 1 for candidates in compared.values())

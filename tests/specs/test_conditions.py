@@ -24,11 +24,11 @@ IMAGES = 64
 def of_table_17(dataset: str, image_size: int) -> dict[str, PretrainSpec]:
     """Return the BYOL runs of Table 17 by cell, with the given dataset and image size."""
     found = {}
-    for member in expand_table("17", "laptop", 1).members:
-        if member.cell.startswith("byol"):
-            assert isinstance(member.subject, PretrainSpec)
-            data = replace(member.subject.data, dataset=dataset, image_size=image_size)
-            found[member.cell] = replace(member.subject, data=data)
+    for replicate in expand_table("17", "laptop", 1).replicates:
+        if replicate.cell.startswith("byol"):
+            assert isinstance(replicate.subject, PretrainSpec)
+            data = replace(replicate.subject.data, dataset=dataset, image_size=image_size)
+            found[replicate.cell] = replace(replicate.subject, data=data)
     return found
 
 
@@ -73,6 +73,8 @@ def test_the_smallest_size_that_is_blurred() -> None:
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:
     """Check that `condition` is equal for evaluations of different encoders that process images in the same way."""
     for table, cells in (("17", ("byol_baseline", "byol_remove_blur")), ("7", ("r50x1_plain", "r50x1_aug"))):
-        first, second = (next(m for m in expand_table(table, "laptop", 1).members if m.cell == cell) for cell in cells)
+        first, second = (
+            next(m for m in expand_table(table, "laptop", 1).replicates if m.cell == cell) for cell in cells
+        )
         assert first.evaluation_key != second.evaluation_key
         assert (first.condition == second.condition) == (table == "17")

@@ -26,7 +26,7 @@ GOLDEN = GOLDEN_FOLDER / "keys"
 
 
 def _byol() -> PretrainSpec:
-    subject = expand_table("5b", "imagenet", 1, "byol").members[0].subject
+    subject = expand_table("5b", "imagenet", 1, "byol").replicates[0].subject
     assert isinstance(subject, PretrainSpec)
     return subject
 
@@ -41,9 +41,9 @@ def _objective(**changes: Any) -> str:
 def _keys(table: str, profile: str) -> dict[str, dict[str, dict[str, str]]]:
     """Return the keys of a table's runs, by cell and seed."""
     keys: dict[str, dict[str, dict[str, str]]] = {}
-    for member in expand_table(table, profile).members:
-        both = {"subject": member.subject_key, "evaluation": member.evaluation_key}
-        keys.setdefault(member.cell, {})[f"seed {member.seed}"] = both
+    for replicate in expand_table(table, profile).replicates:
+        both = {"subject": replicate.subject_key, "evaluation": replicate.evaluation_key}
+        keys.setdefault(replicate.cell, {})[f"seed {replicate.seed}"] = both
     return keys
 
 
@@ -106,7 +106,7 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
     If `data.view` adds no other augmentation, the run key is the same as without `data.view`.
     """
     plain_one, changed = (
-        expand_table("7", "imagenet", 1, cell).members[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
+        expand_table("7", "imagenet", 1, cell).replicates[0].evaluation for cell in ("r50x1_plain", "r50x1_aug")
     )
     assert isinstance(plain_one, LinearSpec)
     assert isinstance(changed, LinearSpec)
@@ -118,7 +118,7 @@ def test_the_crop_and_flip_of_a_view_have_no_effect() -> None:
 
     assert key(flip=0.1, crop_area=(0.2, 0.9)) == run_key(changed) != key(hue=0.2)
     off = {"jitter": 0.0, "grayscale": 0.0, "blur": 0.0, "solarize": 0.0}
-    assert key(**off) == run_key(plain_one) == expand_table("1a", "imagenet", 1).members[0].evaluation_key
+    assert key(**off) == run_key(plain_one) == expand_table("1a", "imagenet", 1).replicates[0].evaluation_key
 
 
 def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int, ...]]:
@@ -132,7 +132,7 @@ def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int,
 @pytest.mark.parametrize("cell", ["byol", "pred_ema_beta1"])
 def test_every_field_affects_the_key(cell: str) -> None:
     """Check that every setting affects the run key: otherwise two different runs would count as one."""
-    spec = expand_table("5b", "imagenet", 1, cell).members[0].subject
+    spec = expand_table("5b", "imagenet", 1, cell).replicates[0].subject
     raw = to_json_value(spec)
     seen = {run_key(spec)}
     for *parents, last in (leaf for leaf in _leaves(raw) if leaf[-1] not in ("kind", "name", "norm", "temperature")):
@@ -165,9 +165,9 @@ def test_the_order_of_keys_has_no_effect(random: Any) -> None:
 
 def test_the_canonical_form_does_not_change_again() -> None:
     """Check that converting a spec to its canonical form a second time does not change it."""
-    for member in expand_table("5b", "laptop").members:
-        assert member.subject.canonical() == member.subject
-        assert run_key(member.subject) == member.subject_key
+    for replicate in expand_table("5b", "laptop").replicates:
+        assert replicate.subject.canonical() == replicate.subject
+        assert run_key(replicate.subject) == replicate.subject_key
 
 
 def test_negative_zero_equals_zero() -> None:

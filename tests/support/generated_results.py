@@ -62,15 +62,15 @@ class GeneratedResults:
         self._curves: dict[str, list[MetricPoint]] = {}
         for expansion in expansions:
             metrics = {metric for numbers in _layout(expansion.table).paper.values() for metric in numbers}
-            for member in expansion.members:
-                run_state = state(member.cell, member.seed)
-                results = {metric: number(member.cell, metric, member.seed) for metric in metrics}
-                for key in (member.subject_key, member.evaluation_key):
+            for replicate in expansion.replicates:
+                run_state = state(replicate.cell, replicate.seed)
+                results = {metric: number(replicate.cell, metric, replicate.seed) for metric in metrics}
+                for key in (replicate.subject_key, replicate.evaluation_key):
                     if run_state != "pending":
                         self._stored[key] = TrackedRun(key, f"run-{key}", run_state, "", results)
-                if isinstance(member.subject, PretrainSpec):
-                    self._curves[member.subject_key] = list(
-                        _points(member.subject, member.cell, member.seed, run_state)
+                if isinstance(replicate.subject, PretrainSpec):
+                    self._curves[replicate.subject_key] = list(
+                        _points(replicate.subject, replicate.cell, replicate.seed, run_state)
                     )
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:

@@ -80,8 +80,8 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
             built.append(build_table(read_table_layout(name, ()), None, {}, profile))
             continue
         layout, expansion = read_table_layout(name, declared_cell_ids(name)), expand_table(name, profile)
-        for member in expansion.members:
-            _add_cell_records(results, member, layout, expansion.cells.index(member.cell))
+        for replicate in expansion.replicates:
+            _add_cell_records(results, replicate, layout, expansion.cells.index(replicate.cell))
         built.append(build_table(layout, expansion, collect_results(expansion, results)))
         expansions.append(expansion)
     running = [key for key, record in results.records.items() if record.state == "running"]
@@ -99,24 +99,24 @@ def find_table(report: Report, name: str) -> Table:
     return next(table for table in report.tables if table.layout.table == name)
 
 
-def _add_cell_records(results: InMemoryResults, member: CellReplicate, layout: TableLayout, place: int) -> None:
+def _add_cell_records(results: InMemoryResults, replicate: CellReplicate, layout: TableLayout, place: int) -> None:
     """Store the records of a cell's pretraining and evaluation.
 
     Only finished pretrainings and untrained encoders have an evaluation. If several cells share a pretraining, its
     record is stored once.
     """
-    rule = random.Random(f"{member.table}:{member.cell}:{member.seed}")
-    paper = layout.paper.get(member.cell, {})
+    rule = random.Random(f"{replicate.table}:{replicate.cell}:{replicate.seed}")
+    paper = layout.paper.get(replicate.cell, {})
     mean = next((paper[metric].mean for metric in SCORE_METRICS if metric in paper), 60.0)
     fate = "done" if place == 0 else rule.choice(RANDOM_STATES)
-    if member.seed == 0 and 0 < place <= len(FIXED_STATES):
+    if replicate.seed == 0 and 0 < place <= len(FIXED_STATES):
         fate = FIXED_STATES[place - 1]
-    untrained = isinstance(member.subject, UntrainedEncoderSpec)
-    if member.subject_key in results.records:
-        fate = results.records[member.subject_key].state
+    untrained = isinstance(replicate.subject, UntrainedEncoderSpec)
+    if replicate.subject_key in results.records:
+        fate = results.records[replicate.subject_key].state
     elif fate is not None and not untrained:
         own = {"pretrain.align": 0.2, "pretrain.uniform": -3.1} if fate == "done" else {}
-        results.add(_record(member.subject_key, member.subject, fate, own, {"collapsed": mean < 1.0}))
+        results.add(_record(replicate.subject_key, replicate.subject, fate, own, {"collapsed": mean < 1.0}))
     if fate == "done" or untrained:
         top1 = max(0.1, rule.gauss(mean, 0.15))
         scores = {
@@ -125,7 +125,7 @@ def _add_cell_records(results: InMemoryResults, member: CellReplicate, layout: T
             "linear_raft.top1": top1,
             **dict.fromkeys(TRANSFER_METRICS, top1),
         }
-        results.add(_record(member.evaluation_key, member.evaluation, "done", scores, {}))
+        results.add(_record(replicate.evaluation_key, replicate.evaluation, "done", scores, {}))
 
 
 def _record(key: str, spec: Any, state: RunState, results: dict[str, float], flags: dict[str, bool]) -> Record:

@@ -110,9 +110,9 @@ def declared(of: str, field: str) -> Any:
 
 
 def statistics_batch(profile: str) -> int:
-    (member,) = expand_table("5b", profile, seeds=1, cell="byol").members
-    assert member.pretraining is not None
-    return member.pretraining.schedule.statistics_batch
+    (replicate,) = expand_table("5b", profile, seeds=1, cell="byol").replicates
+    assert replicate.pretraining is not None
+    return replicate.pretraining.schedule.statistics_batch
 
 
 def padding() -> str:
@@ -177,7 +177,7 @@ def test_the_stated_precision() -> None:
     assert set(kinds.values()) == {"tf32", "bfloat16"}
     assert "`precision: bfloat16`" in text
     pretrained = {
-        name: expand_table("5b", name, seeds=1, cell="byol").members[0].pretraining for name in profile_names()
+        name: expand_table("5b", name, seeds=1, cell="byol").replicates[0].pretraining for name in profile_names()
     }
     plain = {name for name, spec in pretrained.items() if spec is not None and spec.precision == "float32"}
     assert plain == {name for name in profile_names() if f"`{name}`" in exceptions}

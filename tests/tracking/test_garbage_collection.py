@@ -36,7 +36,7 @@ def test_unreadable_runs_of_other_users_are_left_alone(
     forbid: Callable[[Path], None],
 ) -> None:
     """Check that files that only another user may read are not offered for deletion, and cause no error."""
-    theirs, mine = (write(member.subject, "done").key for member in two_cells.members[:2])
+    theirs, mine = (write(replicate.subject, "done").key for replicate in two_cells.replicates[:2])
     sweep = tmp_path / "ray" / "sweep-theirs"
     for folder in (sweep, *(runs.attempt_folder(key) / "checkpoints" for key in (theirs, mine))):
         folder.mkdir(parents=True)
@@ -54,21 +54,21 @@ def test_networks_of_candidates_are_deleted_after_the_choice(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path
 ) -> None:
     """Check that fine-tuned networks are deleted once the best one has been selected, while their records stay."""
-    member = expand_table("8", "laptop", seeds=1, cell="byol").members[0]
-    for spec in member.specs.values():
+    replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
+    for spec in replicate.specs.values():
         write(spec, "done")
-    networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in member.candidates]
+    networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in replicate.candidates]
     for path in networks:
         path.write_bytes(b"0" * 1000)
-    awaited = list(find_garbage(runs, tmp_path / "ray", member.keys, set(member.keys)))
+    awaited = list(find_garbage(runs, tmp_path / "ray", replicate.keys, set(replicate.keys)))
     assert awaited == []
-    made = list(find_garbage(runs, tmp_path / "ray", member.keys))
+    made = list(find_garbage(runs, tmp_path / "ray", replicate.keys))
     assert [(one.path, one.bytes, one.why) for one in made] == [
         (path, 1000, "the choice is made") for path in sorted(networks)
     ]
     for one in made:
         one.remove()
-    assert all(runs.read(key) is not None for key in member.keys)
+    assert all(runs.read(key) is not None for key in replicate.keys)
     assert not any(path.exists() for path in networks)
 
 

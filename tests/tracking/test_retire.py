@@ -34,15 +34,15 @@ def test_retiring_an_encoder_retires_its_evaluations(
     runs: RunsFolder, two_cells: ExpandedTable, write: Callable[..., Record]
 ) -> None:
     """Check that retiring an encoder retires its evaluations too, but no other runs."""
-    for member in two_cells.members[:2]:
-        write(member.subject, "done")
-        write(member.evaluation, "done")
-    mine, other = two_cells.members[:2]
+    for replicate in two_cells.replicates[:2]:
+        write(replicate.subject, "done")
+        write(replicate.evaluation, "done")
+    mine, other = two_cells.replicates[:2]
     retired = retire_run(runs, mine.subject_key, "wrong data")
     assert {record.key for record in retired} == {mine.subject_key, mine.evaluation_key}
-    for member, expected in ((mine, "missing"), (other, "done")):
-        assert read_status(runs, member.subject_key, member.subject) == expected
-        assert read_status(runs, member.evaluation_key, member.evaluation) == expected
+    for replicate, expected in ((mine, "missing"), (other, "done")):
+        assert read_status(runs, replicate.subject_key, replicate.subject) == expected
+        assert read_status(runs, replicate.evaluation_key, replicate.evaluation) == expected
     record = runs.read(mine.subject_key)
     assert record is not None
     assert record.error == "wrong data"
@@ -60,13 +60,13 @@ def test_retiring_in_a_read_only_home(
 
 def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callable[..., Record]) -> None:
     """Check that retiring a fine-tuning also retires the run that selects the best, but not the other fine-tunings."""
-    member = expand_table("8", "laptop", seeds=1, cell="byol").members[0]
-    for spec in member.specs.values():
+    replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
+    for spec in replicate.specs.values():
         write(spec, "done")
-    first, second = (run_key(candidate) for candidate in member.candidates)
-    assert {record.key for record in retire_run(runs, first, "wrong")} == {first, member.evaluation_key}
-    assert read_status(runs, second, member.candidates[1]) == "done"
-    assert {record.key for record in retire_run(runs, member.subject_key, "wrong")} == set(member.keys)
+    first, second = (run_key(candidate) for candidate in replicate.candidates)
+    assert {record.key for record in retire_run(runs, first, "wrong")} == {first, replicate.evaluation_key}
+    assert read_status(runs, second, replicate.candidates[1]) == "done"
+    assert {record.key for record in retire_run(runs, replicate.subject_key, "wrong")} == set(replicate.keys)
 
 
 def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:

@@ -64,7 +64,7 @@ def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     """Check by the planner's costs that all measurements need less than 1 % of any pretraining on GPUs."""
     specs, known = (
-        {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).members},
+        {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates},
         read_network_costs(),
     )
     for spec in (one for one in specs if one and one.objective.name != "supervised"):

@@ -40,10 +40,10 @@ def cells() -> dict[tuple[str, str], PretrainSpec]:
     found: dict[str, tuple[str, str]] = {}
     specs: dict[tuple[str, str], PretrainSpec] = {}
     for table in TABLES:
-        for member in expand_table(table, "laptop", seeds=1).members:
-            if isinstance(member.subject, PretrainSpec) and member.subject_key not in found:
-                found[member.subject_key] = (table, member.cell)
-                specs[table, member.cell] = _halved(member.subject)
+        for replicate in expand_table(table, "laptop", seeds=1).replicates:
+            if isinstance(replicate.subject, PretrainSpec) and replicate.subject_key not in found:
+                found[replicate.subject_key] = (table, replicate.cell)
+                specs[table, replicate.cell] = _halved(replicate.subject)
     return specs
 
 

@@ -101,9 +101,9 @@ class CurveReader:
         if table not in self._expansions:
             return {}
         return {
-            member.seed: (member.pretraining, member.subject_key)
-            for member in self._expansions[table].members
-            if member.cell == cell and member.pretraining
+            replicate.seed: (replicate.pretraining, replicate.subject_key)
+            for replicate in self._expansions[table].replicates
+            if replicate.cell == cell and replicate.pretraining
         }
 
     def _line(self, key: str, spec: PretrainSpec, metric: str) -> SeedCurve:

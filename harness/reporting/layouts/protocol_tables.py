@@ -52,7 +52,7 @@ def _augmentation_numbers(profile: str = "imagenet") -> ProtocolNumbers:
 
     Every view is cropped, so Table 6 shows a probability of 1 for the crop.
     """
-    subject = expand_table("1a", profile, seeds=1, cell="byol").members[0].pretraining
+    subject = expand_table("1a", profile, seeds=1, cell="byol").replicates[0].pretraining
     assert subject is not None
     views = subject.data.views
     return {

@@ -84,7 +84,7 @@ class SweepLayout(TableLayout):
 def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: ExpandedTable) -> SweepLayout:
     """Return the layout of a sweep's table, whose labels are the values that the runs really use."""
     declared = {cell.id: cell for cell in sweep_to_table(sweep, document)[0].cells}
-    cells = {member.cell: member for member in expansion.members if member.cell != UNTRAINED_CELL}
+    cells = {replicate.cell: replicate for replicate in expansion.replicates if replicate.cell != UNTRAINED_CELL}
     beside = tuple(Path(name).stem if is_method_file(name) else name for name in sweep.beside)
     evaluation = next(iter(cells.values())).evaluation
     evaluation_name = getattr(evaluation, "evaluation", evaluation.kind)
@@ -98,9 +98,9 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
     if held_out not in METRICS and sweep.test == "chosen":
         problem = f"'{sweep.evaluate}' has no score on a held-out split, so there is nothing to choose by"
         raise ConfigError(f"{document.where('evaluate')}: {problem}; show all test results with `test: all`")
-    members, rows, titles = list(cells.values()), list[Row](), varied_settings(sweep)
-    for number, (cell, member) in enumerate(cells.items(), 1):
-        used = member.settings  # without a setting that names a file, such as `data.views`
+    replicates, rows, titles = list(cells.values()), list[Row](), varied_settings(sweep)
+    for number, (cell, replicate) in enumerate(cells.items(), 1):
+        used = replicate.settings  # without a setting that names a file, such as `data.views`
         # the cells beside the varied ones have no grid
         grid_values = {**dict.fromkeys(titles), **{name: value for name, (value,) in declared[cell].grid.items()}}
         row: Row = {"cell": cell, METHOD_COLUMN: cell if cell in beside else method_title(sweep)}
@@ -109,7 +109,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
             **{name: _label(used.get(name, grid_values[name])) for name in titles},
         }
         rows.append(
-            {TRIAL_COLUMN: number, **row, STOPPED_COLUMN: expansion.stopped_trainings.get(member.subject_key)}
+            {TRIAL_COLUMN: number, **row, STOPPED_COLUMN: expansion.stopped_trainings.get(replicate.subject_key)}
             if sweep.search
             else row
         )
@@ -124,7 +124,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
     paper, source = _published_numbers(sweep, tested)
     return SweepLayout(
         table=expansion.table,
-        caption=_caption(sweep, members),
+        caption=_caption(sweep, replicates),
         metrics=tuple(metric for metric in shown if metric in METRICS),
         columns=titles,
         rows=tuple(rows),
@@ -156,13 +156,13 @@ def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[st
     return paper, "; ".join(dict.fromkeys(sources))
 
 
-def _caption(sweep: SweepFile, members: list[CellReplicate]) -> str:
+def _caption(sweep: SweepFile, replicates: list[CellReplicate]) -> str:
     if sweep.encoders:
-        return f"imported encoders, {sweep.evaluate} on {members[0].evaluation.data.dataset}"
+        return f"imported encoders, {sweep.evaluate} on {replicates[0].evaluation.data.dataset}"
     recipe = f"{sweep.recipe} with {sweep.method}" if sweep.method else sweep.recipe
     if sweep.beside:
         recipe += f" beside {', '.join(sweep.beside)}"
-    return f"{recipe}, {describe_training([member.pretraining for member in members if member.pretraining], members)}"
+    return f"{recipe}, {describe_training([replicate.pretraining for replicate in replicates if replicate.pretraining], replicates)}"
 
 
 def _label(value: Any) -> LabelValue:

@@ -39,21 +39,21 @@ def build_table(
 
     If a table has no runs, `expansion` is None, and `profile` is the profile for which the table is printed.
     """
-    members = expansion.members if expansion else ()
+    replicates = expansion.replicates if expansion else ()
     profile = expansion.profile if expansion else profile
     protocol_values = protocol_numbers(layout.table, profile, prepared)
     layout = layout.with_sorted_rows(partial(_complete_means, collected))
     if expansion and expansion.note:
         layout = replace(layout, notes=(expansion.note, *layout.notes))
     conditions: dict[str, tuple[object, ...]] = {}
-    for member in members:
-        conditions[member.cell] = (*conditions.get(member.cell, ()), member.condition)
+    for replicate in replicates:
+        conditions[replicate.cell] = (*conditions.get(replicate.cell, ()), replicate.condition)
     numbers = {}
     for cell, metric in _printed_numbers(layout, collected):
         paper = layout.paper.get(cell, {}).get(metric)
         if cell in collected:
-            cell_members = [member for member in members if member.cell == cell]
-            number = _number_from_runs(cell, metric, collected[cell], cell_members, paper)
+            cell_replicates = [replicate for replicate in replicates if replicate.cell == cell]
+            number = _number_from_runs(cell, metric, collected[cell], cell_replicates, paper)
             numbers[cell, metric] = replace(number, condition=conditions[cell])
         elif (cell, metric) in protocol_values:
             protocol_number = _number_without_runs(cell, metric, paper, "complete", protocol_values[cell, metric])
@@ -73,10 +73,12 @@ def build_table(
         numbers={key: number for key, number in numbers.items() if key[0] != UNTRAINED_CELL},
         untrained={metric: number for (cell, metric), number in numbers.items() if cell == UNTRAINED_CELL},
         cells=tuple(dict.fromkeys(cell for cell, _ in numbers if cell != UNTRAINED_CELL)),
-        imported_cells=tuple(dict.fromkeys(member.cell for member in members if member.subject.is_imported)),
-        used_values=_used_values(layout, members),
-        scale_note=describe_scale(members),
-        replaced=notable_replacements(members),
+        imported_cells=tuple(
+            dict.fromkeys(replicate.cell for replicate in replicates if replicate.subject.is_imported)
+        ),
+        used_values=_used_values(layout, replicates),
+        scale_note=describe_scale(replicates),
+        replaced=notable_replacements(replicates),
         same_run_cells=group_equal_cells(
             {cell: tuple(result.evaluation_key for result in seed_results) for cell, seed_results in collected.items()}
         ),
@@ -111,18 +113,18 @@ def _printed_numbers(layout: TableLayout, collected: Mapping[str, list[SeedResul
 
 
 def _number_from_runs(
-    cell: str, metric: str, results: list[SeedResult], members: list[CellReplicate], paper: PaperNumber | None
+    cell: str, metric: str, results: list[SeedResult], replicates: list[CellReplicate], paper: PaperNumber | None
 ) -> CellNumber:
     """Combine the results of all seeds for one cell and metric, and compare the result with the paper's number.
 
     If this project did not pretrain the encoder, only the paper's numbers are shown for the metrics of the pretraining.
     """
-    if metric.startswith(PRETRAIN_METRIC_PREFIX) and not any(member.pretraining for member in members):
+    if metric.startswith(PRETRAIN_METRIC_PREFIX) and not any(replicate.pretraining for replicate in replicates):
         return _number_without_runs(cell, metric, paper, "quoted", None)
     number = replace(
         aggregate_seeds(cell, metric, results, paper),
-        at_paper_scale=all(member.at_paper_scale for member in members),
-        stand_in=any(member.evaluation.data.stand_in for member in members),
+        at_paper_scale=all(replicate.at_paper_scale for replicate in replicates),
+        stand_in=any(replicate.evaluation.data.stand_in for replicate in replicates),
     )
     return replace(number, verdict=_verdict(number))
 
@@ -135,13 +137,13 @@ def _verdict(number: CellNumber) -> Verdict | None:
     return judge_equivalence(list(number.values.values()), number.paper)
 
 
-def _used_values(layout: TableLayout, members: Iterable[CellReplicate]) -> dict[tuple[str, str], Any]:
+def _used_values(layout: TableLayout, replicates: Iterable[CellReplicate]) -> dict[tuple[str, str], Any]:
     """Return the values that our runs used for settings, where they differ from the values in the row's labels.
 
     The keys of the returned dictionary are pairs of a cell and a column. Settings whose value is None have no effect,
     and are left out.
     """
-    pretrainings = {member.cell: member.pretraining for member in members if member.pretraining}
+    pretrainings = {replicate.cell: replicate.pretraining for replicate in replicates if replicate.pretraining}
     return {
         (cell, column): value
         for row in layout.rows

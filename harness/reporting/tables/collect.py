@@ -62,21 +62,21 @@ class SeedResult:
 
 def collect_results(expansion: ExpandedTable, results: Results) -> dict[str, list[SeedResult]]:
     """Return the results of every cell, sorted by seed."""
-    keys = {key for member in expansion.members for key in member.keys}
+    keys = {key for replicate in expansion.replicates for key in replicate.keys}
     stored = results.find(sorted(keys))
     cells: dict[str, list[SeedResult]] = {cell: [] for cell in expansion.cells}
-    for member in expansion.members:
-        cells[member.cell].append(_seed_result(member, stored))
+    for replicate in expansion.replicates:
+        cells[replicate.cell].append(_seed_result(replicate, stored))
     return cells
 
 
-def _seed_result(member: CellReplicate, stored: Mapping[str, TrackedRun]) -> SeedResult:
+def _seed_result(replicate: CellReplicate, stored: Mapping[str, TrackedRun]) -> SeedResult:
     return SeedResult(
-        member.seed,
-        member.subject_key,
-        member.evaluation_key,
-        stored.get(member.subject_key),
-        stored.get(member.evaluation_key),
-        DATASETS[member.evaluation.data.dataset].classes,
-        tuple(stored.get(key) for key in member.keys[1:-1]),
+        replicate.seed,
+        replicate.subject_key,
+        replicate.evaluation_key,
+        stored.get(replicate.subject_key),
+        stored.get(replicate.evaluation_key),
+        DATASETS[replicate.evaluation.data.dataset].classes,
+        tuple(stored.get(key) for key in replicate.keys[1:-1]),
     )

@@ -9,7 +9,7 @@ from typing import Any
 from harness.config.expanded_table import CellReplicate, ReplacedSetting, describe_training
 
 
-def notable_replacements(members: Iterable[CellReplicate]) -> dict[str, tuple[ReplacedSetting, ...]]:
+def notable_replacements(replicates: Iterable[CellReplicate]) -> dict[str, tuple[ReplacedSetting, ...]]:
     """Return for each cell the changed settings that a reader of the table must know.
 
     A profile may replace each value of the paper, such as 4096 units by 256 and tau 0.996 by 0.95. The table needs no
@@ -19,11 +19,13 @@ def notable_replacements(members: Iterable[CellReplicate]) -> dict[str, tuple[Re
     - The profile changes the setting only for certain cells.
     - Most cells with the same value in the paper have a different value here.
     """
-    cells = {member.cell: member for member in members}
-    replaced = {cell: {override.setting: override for override in member.replaced} for cell, member in cells.items()}
+    cells = {replicate.cell: replicate for replicate in replicates}
+    replaced = {
+        cell: {override.setting: override for override in replicate.replaced} for cell, replicate in cells.items()
+    }
     if not any(replaced.values()):
         return {}
-    settings = {cell: member.settings for cell, member in cells.items()}
+    settings = {cell: replicate.settings for cell, replicate in cells.items()}
     notable: defaultdict[str, list[ReplacedSetting]] = defaultdict(list)
     for setting in dict.fromkeys(setting for cell_overrides in replaced.values() for setting in cell_overrides):
         changed = {
@@ -31,8 +33,8 @@ def notable_replacements(members: Iterable[CellReplicate]) -> dict[str, tuple[Re
         }
         here = {
             cell: replaced[cell].get(setting) or _unchanged_setting(setting, settings[cell])
-            for cell, member in cells.items()
-            if member.evaluation.kind in changed  # other kinds of evaluation may lack the setting
+            for cell, replicate in cells.items()
+            if replicate.evaluation.kind in changed  # other kinds of evaluation may lack the setting
         }
         value_pairs = {(repr(override.paper), repr(override.here)) for override in here.values()}
         untuned = Counter(
@@ -68,17 +70,19 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
     return [tuple(cells) for identity, cells in groups.items() if identity and len(cells) > 1]
 
 
-def describe_scale(members: Sequence[CellReplicate]) -> str:
+def describe_scale(replicates: Sequence[CellReplicate]) -> str:
     """Describe the data and epochs with which the runs of a table are trained; return "" if all is as in the paper.
 
     If data and epochs are the same as in the paper, describe all settings that differ from the paper's.
     """
-    pretrainings = [member.pretraining for member in members if member.pretraining and not member.at_paper_scale]
+    pretrainings = [
+        replicate.pretraining for replicate in replicates if replicate.pretraining and not replicate.at_paper_scale
+    ]
     if not pretrainings:
         return ""
     changed = defaultdict[str, set[str]](set)
-    for replaced in (setting for member in members for setting in member.replaced):
+    for replaced in (setting for replicate in replicates for setting in replicate.replaced):
         changed[replaced.setting].add(str(replaced.here))
     if not changed.keys() & {"data.dataset", "schedule.epochs"}:
         return ", ".join(f"{setting} {' and '.join(sorted(here))}" for setting, here in changed.items())
-    return describe_training(pretrainings, members)
+    return describe_training(pretrainings, replicates)

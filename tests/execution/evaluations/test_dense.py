@@ -60,7 +60,7 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | De
 @pytest.mark.slow
 def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a detection run uses the test images once, and reports the metric that Table 4a prints."""
-    spec = expand_table("4a", "laptop", 1, "byol_detection").members[0].evaluation
+    spec = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
     assert isinstance(spec, DetectionSpec)
     small = replace(spec, **SMALL, samples=8, warmup_steps=0)
     record = ended(runs, place, data, small)
@@ -71,7 +71,7 @@ def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: Run
 
 def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that depth estimation uses the test images once, and reports the five metrics that Table 4b prints."""
-    spec = expand_table("4b", "laptop", 1, "byol").members[0].evaluation
+    spec = expand_table("4b", "laptop", 1, "byol").replicates[0].evaluation
     assert isinstance(spec, DepthSpec)
     small = replace(spec, **SMALL)
     record = ended(runs, place, data, small)
@@ -81,15 +81,15 @@ def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, pl
 
 def test_a_diverged_segmentation_does_not_delay_the_choice(runs: RunsFolder, place: RunContext, data: Path) -> None:
     """Check that a segmentation that diverges counts as ended, so that the best of the others can be selected."""
-    member = expand_table("4a", "laptop", 1, "byol_segmentation").members[0]
-    one = member.candidates[0]
+    replicate = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0]
+    one = replicate.candidates[0]
     assert isinstance(one, SegmentationSpec)
     wild = replace(one, **SMALL, learning_rate=1e30, crop=17)
     record = ended(runs, place, data, wild)
     assert record.state == "diverged"
     assert isinstance(wild, CandidateSpec)
     assert read_status(runs, record.key, wild) == "diverged"
-    assert member.evaluation.needs == tuple(run_key(candidate) for candidate in member.candidates)
+    assert replicate.evaluation.needs == tuple(run_key(candidate) for candidate in replicate.candidates)
 
 
 def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:

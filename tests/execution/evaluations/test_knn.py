@@ -36,22 +36,24 @@ def _table(own_checkout: Path) -> None:
 
 def test_the_cost_at_the_papers_scale() -> None:
     """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
-    (member,) = expand_table("neighbours", "imagenet", cell="byol").members
-    assert isinstance(member.subject, PretrainSpec)
+    (replicate,) = expand_table("neighbours", "imagenet", cell="byol").replicates
+    assert isinstance(replicate.subject, PretrainSpec)
     scale = MachineSpeeds(find_machine("a100", "here"))
-    pretraining, evaluation = (estimate_cost(spec, member.specs, scale) for spec in (member.subject, member.evaluation))
+    pretraining, evaluation = (
+        estimate_cost(spec, replicate.specs, scale) for spec in (replicate.subject, replicate.evaluation)
+    )
     assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
     bank = 1_271_158 * 2048 * 2  # the features of the training images, in bfloat16
-    assert bank < peak_gpu_bytes(member.evaluation, member.specs, 1) < 16e9
+    assert bank < peak_gpu_bytes(replicate.evaluation, replicate.specs, 1) < 16e9
 
 
 def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> None:
     """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
-    (member,) = expand_table("neighbours", "laptop", cell="random").members
-    assert isinstance(member.evaluation, KnnSpec)
-    write_spec(runs, member.subject)
-    key = write_spec(runs, member.evaluation)
+    (replicate,) = expand_table("neighbours", "laptop", cell="random").replicates
+    assert isinstance(replicate.evaluation, KnnSpec)
+    write_spec(runs, replicate.subject)
+    key = write_spec(runs, replicate.evaluation)
     record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
-    assert (record.state, record.kind, key) == ("done", "knn", member.evaluation_key)
+    assert (record.state, record.kind, key) == ("done", "knn", replicate.evaluation_key)
     assert 50 < record.results["knn_imagenet.top1"] < record.results["knn_imagenet.top5"] <= 100
     assert record.selection["candidates"] == ["neighbours=20", "neighbours=200"]

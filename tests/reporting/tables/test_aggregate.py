@@ -159,7 +159,7 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
     ):
         expansion, store = expand_table("3", "imagenet", cell=cell), MemoryStore()
-        subject = expansion.members[0].subject_key
+        subject = expansion.replicates[0].subject_key
         store.runs[subject] = TrackedRun(subject, "r", "diverged", "")
         made = build_table(layout, expansion, collect_results(expansion, store))
         number = made.numbers[cell, metric]
@@ -180,8 +180,8 @@ def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     """Check that a table does not use runs of another profile."""
     small, paper = expand_table("5b", "cifar10"), expand_table("5b", "imagenet")
     store = MemoryStore()
-    for member in small.members:
-        store.runs[member.evaluation_key] = TrackedRun(member.evaluation_key, "r", "done", "", {TOP1: 50.0})
+    for replicate in small.replicates:
+        store.runs[replicate.evaluation_key] = TrackedRun(replicate.evaluation_key, "r", "done", "", {TOP1: 50.0})
     made = build_table(read_table_layout("5b", declared_cell_ids("5b")), paper, collect_results(paper, store))
     assert {number.status for number in made.numbers.values()} == {"pending"}
 
@@ -190,7 +190,7 @@ def test_each_seed_gets_its_own_results() -> None:
     """Check that each seed gets the results of its own runs."""
     expansion = expand_table("5b", "laptop", 2)
     store = MemoryStore()
-    wanted = expansion.members[3]
+    wanted = expansion.replicates[3]
     store.runs[wanted.evaluation_key] = TrackedRun(wanted.evaluation_key, "r", "done", "", {TOP1: 50.0})
     cells = collect_results(expansion, store)
     assert tuple(cells) == expansion.cells

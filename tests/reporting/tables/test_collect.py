@@ -17,15 +17,15 @@ from harness.tracking.store import TrackedRun
 EIGHT = expand_table("8", "laptop", cell="byol")
 
 
-def member() -> CellReplicate:
+def replicate() -> CellReplicate:
     """Return the runs for BYOL in Table 8 at the laptop profile: pretraining, two fine-tunings, choice of the best."""
-    (only,) = EIGHT.members
+    (only,) = EIGHT.replicates
     return only
 
 
 def store(**states: str) -> MemoryStore:
     """Return a result store in which the named runs have the given states, and all other runs have not begun."""
-    keys = dict(zip(("subject", "first", "second", "choice"), member().keys, strict=True))
+    keys = dict(zip(("subject", "first", "second", "choice"), replicate().keys, strict=True))
     made = MemoryStore()
     for name, state in states.items():
         made.runs[keys[name]] = TrackedRun(
@@ -63,8 +63,8 @@ def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
     results = store(subject="done", first="done")
     said = collect_provenance([], [EIGHT], LiveResults(results, None), {})
-    assert set(said["runs"]) == set(member().keys) == set(EIGHT.runs())
-    choice = said["runs"][member().evaluation_key]
-    assert tuple(choice["candidates"]) == member().keys[1:3]
-    kinds = [said["runs"][key]["kind"] for key in member().keys]
+    assert set(said["runs"]) == set(replicate().keys) == set(EIGHT.runs())
+    choice = said["runs"][replicate().evaluation_key]
+    assert tuple(choice["candidates"]) == replicate().keys[1:3]
+    kinds = [said["runs"][key]["kind"] for key in replicate().keys]
     assert kinds == ["pretrain", "finetune", "finetune", "choice"]

@@ -96,7 +96,7 @@ def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
     """Check that a changed setting is reported for each affected cell, even if these are most cells of a figure."""
     shown = {one.cell for one in read_figure_layout("raft5")[0].cell_references()}
     replaced = notable_replacements(
-        member for member in expand_table("raft3", tuned_profile).members if member.cell in shown
+        replicate for replicate in expand_table("raft3", tuned_profile).replicates if replicate.cell in shown
     )
     of = {cell: [one.here for one in told if one.setting == "objective.tau_base"] for cell, told in replaced.items()}
     assert of == {cell: [0.5] if "_np_" in cell else [] for cell in shown}

@@ -183,7 +183,7 @@ def test_whole_updates_do_not_wait(accelerator: ModuleType, name: str, digits: D
 def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
     """Return a task that trains on scikit-learn's digits, which are kept in the memory of the device."""
     if name == "linear":
-        spec = expand_table("5b", "laptop", 1, "byol").members[0].evaluation
+        spec = expand_table("5b", "laptop", 1, "byol").replicates[0].evaluation
         assert isinstance(spec, LinearSpec)
         return LinearEvaluation(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
     return Pretraining(
