@@ -11,7 +11,7 @@ from pathlib import Path
 import yaml
 from torch import Tensor
 
-from harness.config.table_file import folder_for_kind
+from harness.config.experiment_files import folder_for_kind
 from harness.config.yaml_document import read_yaml
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError

@@ -162,7 +162,8 @@ def _caption(sweep: SweepFile, replicates: list[CellReplicate]) -> str:
     recipe = f"{sweep.recipe} with {sweep.method}" if sweep.method else sweep.recipe
     if sweep.beside:
         recipe += f" beside {', '.join(sweep.beside)}"
-    return f"{recipe}, {describe_training([replicate.pretraining for replicate in replicates if replicate.pretraining], replicates)}"
+    pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
+    return f"{recipe}, {describe_training(pretrainings, replicates)}"
 
 
 def _label(value: Any) -> LabelValue:
