@@ -174,7 +174,7 @@ class FeatureCache:
                 here = rows[batch.offset.start : batch.offset.stop]
                 values[here], labels[here] = self._encoder(view), classifier_labels(batch, record)
         # on each process, the rows that other processes computed are zero, so the sum contains every image
-        return LabelledFeatures(self._ranks.total(values), self._ranks.total(labels))
+        return LabelledFeatures(self._ranks.sum_counts(values), self._ranks.sum_counts(labels))
 
 
 @contextmanager

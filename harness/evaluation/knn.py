@@ -78,7 +78,7 @@ class KnnClassifier:
         for rows, view, own in self._scorer.batches("train", indices):
             features[rows], labels[rows] = F.normalize(frozen_features(encoder, view, precision)).to(dtype), own
         # on each process, the rows that other processes computed are zero, so the sum contains every image
-        self.bank = FeatureBank(ranks.total(features), ranks.total(labels), dataset.classes)
+        self.bank = FeatureBank(ranks.sum_counts(features), ranks.sum_counts(labels), dataset.classes)
 
     def scores(self, split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
         """Return the metrics on a split for each number of neighbours."""

@@ -124,12 +124,12 @@ def _compare_on_all_ranks(task: Pretraining, note: Callable[[str], None], backen
         own = compare_compiled_updates(task.state, task.trial_update, backend)
     except Exception as error:  # the compiler may fail in many ways, and memory may be too small
         own = f"{type(error).__name__}: {error}".partition("\n")[0]
-    check = gather_objects(own)
-    if reasons := [one for one in check if isinstance(one, str)]:
+    checks = gather_objects(own)
+    if reasons := [check for check in checks if isinstance(check, str)]:
         note(f"updates are not compiled, because a trial failed ({reasons[0]})")
         return None
     return CompileCheck(
-        **{part.name: _worst([getattr(one, part.name) for one in check]) for part in fields(CompileCheck)}
+        **{part.name: _worst([getattr(check, part.name) for check in checks]) for part in fields(CompileCheck)}
     )
 
 
@@ -144,7 +144,7 @@ def _facts(task: Pretraining, device: torch.device) -> dict[str, object]:
         "microbatch": plan.microbatch,
         "groups": plan.groups_per_rank,
         "ranks_of_group": plan.ranks_per_group,
-        "recomputes": any(getattr(part, "recomputes", False) for one in task.state.networks for part in one.modules()),
+        "recomputes": any(getattr(part, "recomputes", False) for part in task.state.method.modules()),
         "world": world_and_rank()[0],
         "device": device_name(device),
         "torch": torch.__version__,
@@ -216,7 +216,7 @@ def _statistics(state: TrainingState) -> Tensor:
 
 
 def _target(state: TrainingState) -> Tensor:
-    """Return a copy of the weights that no gradient changes, such as a target network's; a single 0 if there are none."""
+    """Return a copy of the weights that get no gradient, such as a target network's, or a single 0."""
     return _concatenate([parameter for parameter in state.method.parameters() if not parameter.requires_grad])
 
 
@@ -224,15 +224,15 @@ def _concatenate(tensors: list[Tensor]) -> Tensor:
     return torch.cat([tensor.detach().flatten() for tensor in tensors]) if tensors else torch.zeros(1)
 
 
-def _change_distance(one: Tensor, other: Tensor, before: Tensor) -> float:
+def _change_distance(actual: Tensor, expected: Tensor, before: Tensor) -> float:
     """Return the distance between two results of an update, relative to the change that the update makes."""
-    least = LEAST_ROUNDINGS * torch.finfo(other.dtype).eps * other.norm()
-    change = torch.maximum((other - before).norm(), least)
-    return float((one - other).norm() / change.clamp_min(torch.finfo(other.dtype).tiny))
+    least = LEAST_ROUNDINGS * torch.finfo(expected.dtype).eps * expected.norm()
+    change = torch.maximum((expected - before).norm(), least)
+    return float((actual - expected).norm() / change.clamp_min(torch.finfo(expected.dtype).tiny))
 
 
-def _distance(one: Tensor, other: Tensor) -> float:
-    return float((one - other).norm() / other.norm().clamp_min(torch.finfo(other.dtype).tiny))
+def _distance(actual: Tensor, expected: Tensor) -> float:
+    return float((actual - expected).norm() / expected.norm().clamp_min(torch.finfo(expected.dtype).tiny))
 
 
 def _worst(differences: Sequence[float]) -> float:

@@ -1,7 +1,7 @@
 """SimCLR (Chen et al. 2020), and the steps between it and BYOL in Section 5 of the BYOL paper.
 
-SimCLR itself has beta = 1, no predictor, and the online projections as its targets. The loss must be computed in float32
-or higher precision, outside torch's autocast, because cosines are divided by a small temperature.
+SimCLR itself has beta = 1, no predictor, and the online projections as its targets. The loss must be computed in
+float32 or higher precision, outside torch's autocast, because cosines are divided by a small temperature.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from harness.specs.pretraining import PretrainSpec
 
 
 class SimCLR(Ablation):
-    """Adds negatives to BYOL's loss: the views of all other images that share batch statistics, with the weight beta."""
+    """Adds negatives to BYOL's loss: the views of the other images in the batch, with the weight beta."""
 
     def __init__(self, spec: PretrainSpec) -> None:
         super().__init__(spec)

@@ -147,10 +147,12 @@ class FasterRCNN(nn.Module):
         assert not self.training, "detections can be computed in evaluation mode only"
         batch, maps = self._maps(images, longest)
         proposals, _ = self.proposals(batch, maps)
-        found, _ = self.regions(maps, proposals, batch.image_sizes)
+        by_image, _ = self.regions(maps, proposals, batch.image_sizes)
         return [
-            Detections(resize_boxes(one["boxes"], size, image.shape[-2:]), one["scores"], one["labels"] - 1)
-            for one, size, image in zip(found, batch.image_sizes, images, strict=True)
+            Detections(
+                resize_boxes(detected["boxes"], size, image.shape[-2:]), detected["scores"], detected["labels"] - 1
+            )
+            for detected, size, image in zip(by_image, batch.image_sizes, images, strict=True)
         ]
 
     def _maps(self, images: Sequence[Tensor], longest: Sequence[int]) -> tuple[ImageList, dict[str, Tensor]]:

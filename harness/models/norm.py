@@ -1,7 +1,7 @@
 """Normalisation layers: group norm, and batch norm with statistics for each view, which processes can share.
 
-The running statistics of batch norm change once per update, when `update_running_stats` is called. In networks without batch norm,
-`update_running_stats` and the functions whose names begin with `set_` do nothing.
+The running statistics of batch norm change once per update, when `update_running_stats` is called. In networks without
+batch norm, `update_running_stats` and the functions whose names begin with `set_` do nothing.
 
 Batch norm is implemented twice, for code that torch.compile compiles and for code that is not compiled. Compiled code
 uses simple tensor operations, which the compiler combines with the operations before and after them. Code that is not
@@ -32,8 +32,8 @@ class BatchNorm(nn.Module):
     `momentum` is the weight of a new value in the running statistics, as in torch. haiku's decay rate is 1 minus
     `momentum`. In training, the statistics are computed over the batch or, if `group` is set, over the batches of all
     processes in the group. If a batch contains several `views`, one after the other, each view has its own statistics.
-    The forward pass does not change the running statistics. `update_running_stats` updates the running statistics once per update,
-    with the mean of all batch statistics since its last call.
+    The forward pass does not change the running statistics. `update_running_stats` updates the running statistics once
+    per update, with the mean of all batch statistics since its last call.
     """
 
     bias: nn.Parameter | None
@@ -54,9 +54,9 @@ class BatchNorm(nn.Module):
         self.group: dist.ProcessGroup | None = None
         self.views = 1
         # For each view, the tensors in SEEN hold the sum of the batch means and the sum of the batch variances since
-        # the last call of `update_running_stats`, and the number of batches. The variances are biased, as in haiku, while torch uses
-        # unbiased variances. The state_dict does not contain the tensors in SEEN. The number of batches is a tensor
-        # too, because torch would otherwise compile the code again for each new number.
+        # the last call of `update_running_stats`, and the number of batches. The variances are biased, as in haiku,
+        # while torch uses unbiased variances. The state_dict does not contain the tensors in SEEN. The number of
+        # batches is a tensor too, because torch would otherwise compile the code again for each new number.
         for name in BATCH_STATISTICS:
             self.register_buffer(name, torch.zeros(1, features), persistent=False)
 
@@ -141,12 +141,12 @@ def update_running_stats(modules: Sequence[nn.Module], across: dist.ProcessGroup
     (momentum,) = {layer.momentum for layer in layers}
     sums = [torch.cat([getattr(layer, name) for layer in layers], dim=1).sum(0) for name in BATCH_STATISTICS]
     # the statistics of all layers are concatenated, so that a few GPU kernels are enough for any number of layers
-    seen = torch.stack(sums)
+    totals = torch.stack(sums)
     if across is not None:
-        dist.all_reduce(seen, group=across)
+        dist.all_reduce(totals, group=across)
     features = [layer.seen_means.shape[1] for layer in layers]
-    means, variances = ((total / seen[2].clamp_min(1)).split(features) for total in (seen[0], seen[1]))
-    weights = (momentum * seen[2].clamp_max(1)).split(features)  # a weight of 0 leaves unused layers unchanged
+    means, variances = ((total / totals[2].clamp_min(1)).split(features) for total in (totals[0], totals[1]))
+    weights = (momentum * totals[2].clamp_max(1)).split(features)  # a weight of 0 leaves unused layers unchanged
     running = [layer.running_mean for layer in layers] + [layer.running_var for layer in layers]
     torch._foreach_lerp_(running, [*means, *variances], [*weights, *weights])
     torch._foreach_zero_([getattr(layer, name) for layer in layers for name in BATCH_STATISTICS])
@@ -235,9 +235,9 @@ def _all_gather(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     """Return the `local` tensors of all processes: (processes, ...)."""
     if torch.compiler.is_compiling():
         return collectives.all_gather_tensor(local[None], 0, group)
-    everyone = local.new_empty(dist.get_world_size(group), *local.shape)
-    dist.all_gather_into_tensor(everyone, local[None], group=group)
-    return everyone
+    gathered = local.new_empty(dist.get_world_size(group), *local.shape)
+    dist.all_gather_into_tensor(gathered, local[None], group=group)
+    return gathered
 
 
 def _all_reduce(local: Tensor, group: dist.ProcessGroup) -> Tensor:
@@ -271,8 +271,8 @@ def _gradient_sums(dy: Tensor, x: Tensor, mean: Tensor, deviation: Tensor, views
     sums_dy, sums_u_dy = [], []
     for part, gradient, m, d in zip(x.chunk(views), dy.chunk(views), mean, deviation, strict=True):
         # torch's kernel returns the sums of dy and of u dy as the gradients of bias and weight
-        given = (part, ones, None, None, m, d, True, 0.0, [False, True, True])
-        _, sum_u_dy, sum_dy = torch.ops.aten.native_batch_norm_backward(gradient, *given)
+        arguments = (part, ones, None, None, m, d, True, 0.0, [False, True, True])
+        _, sum_u_dy, sum_dy = torch.ops.aten.native_batch_norm_backward(gradient, *arguments)
         sums_dy.append(sum_dy)
         sums_u_dy.append(sum_u_dy)
     return torch.stack(sums_dy), torch.stack(sums_u_dy)
@@ -314,8 +314,8 @@ def _to_dtype_of(x: Tensor, result: Tensor) -> Tensor:
 def _repeat_per_image(values: Tensor, x: Tensor) -> Tensor:
     """Repeat the `values` (views, C) of each view for all its images in `x`, as a tensor (B, C, 1, 1).
 
-    Reshaping `x` instead would be simpler, but the output of `normalise_views` would then share the memory of another tensor,
-    and autograd would not allow the following ReLU to overwrite the output.
+    Reshaping `x` instead would be simpler, but the output of `normalise_views` would then share the memory of another
+    tensor, and autograd would not allow the following ReLU to overwrite the output.
     """
     views, channels = values.shape
     each = values if views == 1 else values[:, None].expand(-1, len(x) // views, -1).reshape(-1, channels)

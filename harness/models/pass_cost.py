@@ -69,16 +69,16 @@ def count_activation_bytes(
     """
     shadow = copy.deepcopy(module).to("meta").train()
     parameters = {tensor.untyped_storage()._cdata for tensor in (*shadow.parameters(), *shadow.buffers())}
-    found = []
+    totals = []
     for images in (2, 3):  # batch norm needs at least two images
-        kept: dict[int, torch.UntypedStorage] = {}
+        storages: dict[int, torch.UntypedStorage] = {}
 
-        def note(tensor: Tensor, kept: dict[int, torch.UntypedStorage] = kept) -> Tensor:
+        def note(tensor: Tensor, storages: dict[int, torch.UntypedStorage] = storages) -> Tensor:
             storage = tensor.untyped_storage()
-            kept[storage._cdata] = storage  # keep a reference to the memory, so that its address is not used again
+            storages[storage._cdata] = storage  # keep a reference to the memory, so that its address is not used again
             return tensor
 
         with torch.enable_grad(), saved_tensors_hooks(note, lambda tensor: tensor):
             forward(shadow, torch.empty((images, *image_shape), device="meta"))
-        found.append(sum(storage.nbytes() for at, storage in kept.items() if at not in parameters))
-    return found[1] - found[0]
+        totals.append(sum(storage.nbytes() for at, storage in storages.items() if at not in parameters))
+    return totals[1] - totals[0]

@@ -149,28 +149,28 @@ class ResNet(nn.Module):
         super().__init__()
         if encoder not in ENCODERS:
             raise ValueError(f"no encoder named {encoder!r}: choose one of {', '.join(ENCODERS)}")
-        plan = ENCODERS[encoder]
-        base = plan.channels * width
+        architecture = ENCODERS[encoder]
+        base = architecture.channels * width
         self.conv1 = build_convolution(
-            3, base, 7 if plan.stem == "imagenet" else 3, 1 if plan.stem == "cifar" else 2, norm=norm
+            3, base, 7 if architecture.stem == "imagenet" else 3, 1 if architecture.stem == "cifar" else 2, norm=norm
         )
         self.bn1 = build_norm(base, norm)
-        self.pool = nn.MaxPool2d(3, 2, 1) if plan.stem == "imagenet" else nn.Identity()
+        self.pool = nn.MaxPool2d(3, 2, 1) if architecture.stem == "imagenet" else nn.Identity()
         self.stem = Stem()
-        self.stages = [f"layer{i}" for i in range(1, len(plan.depths) + 1)]
+        self.stages = [f"layer{i}" for i in range(1, len(architecture.depths) + 1)]
         inputs = base
-        for i, (name, depth) in enumerate(zip(self.stages, plan.depths, strict=True)):
+        for i, (name, depth) in enumerate(zip(self.stages, architecture.depths, strict=True)):
             channels = base * 2**i
             blocks: list[nn.Module] = []
             for j in range(depth):
-                blocks.append(plan.block(inputs, channels, 2 if i > 0 and j == 0 else 1, norm))
-                inputs = channels * plan.block.expansion
+                blocks.append(architecture.block(inputs, channels, 2 if i > 0 and j == 0 else 1, norm))
+                inputs = channels * architecture.block.expansion
             self.add_module(name, nn.Sequential(*blocks))
         self.features = inputs
         # whether activations are computed again in the backward pass, which saves memory
         self.recomputes = False
         # distance in image pixels between neighbouring positions in the output of the last stage
-        self.stride = {"imagenet": 4, "small": 2, "cifar": 1}[plan.stem] * 2 ** (len(plan.depths) - 1)
+        self.stride = {"imagenet": 4, "small": 2, "cifar": 1}[architecture.stem] * 2 ** (len(architecture.depths) - 1)
         # with channels_last, training is a quarter faster on the CPU, and also faster on the tensor cores of GPUs
         self.to(memory_format=torch.channels_last)  # type: ignore[call-overload]  # torch's stub lacks memory_format
 
@@ -194,14 +194,14 @@ class ResNet(nn.Module):
         return x
 
 
-def _run_with_recomputation(part: nn.Module, *given: Any) -> Tensor:
+def _run_with_recomputation(part: nn.Module, *inputs: Any) -> Tensor:
     """Execute a part of the network, and keep only its input; the backward pass executes the part again.
 
     If a layer is executed again in the backward pass, batch norm records the same statistics twice, which does not
     change their mean.
     """
     # do not save the state of the random generator: this would wait for the GPU, and encoders use no random numbers
-    y: Tensor = checkpoint(part, *given, use_reentrant=False, preserve_rng_state=False)
+    y: Tensor = checkpoint(part, *inputs, use_reentrant=False, preserve_rng_state=False)
     return y
 
 

@@ -17,8 +17,8 @@ from harness.core.errors import DataError
 
 def save_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:
     """Write tensors to a safetensors file, with a hash by which `load_tensors` detects damage."""
-    kept = {name: tensor.contiguous() for name, tensor in tensors.items()}
-    write_durably(path, lambda file: file.write(save(kept, {"sha256": tensors_sha256(kept)})))
+    contiguous = {name: tensor.contiguous() for name, tensor in tensors.items()}
+    write_durably(path, lambda file: file.write(save(contiguous, {"sha256": tensors_sha256(contiguous)})))
 
 
 def load_tensors(path: Path, remedy: str, sha256: str | None = None) -> dict[str, Tensor]:

@@ -1,7 +1,7 @@
 """Provide the images that this process gets for each update, and prepare them during the previous update.
 
-`ViewFeed` provides augmented views, and `SceneFeed` provides whole images with masks, boxes or depth maps. Every training
-of a network loads its images through `ViewFeed` or `SceneFeed`.
+`ViewFeed` provides augmented views, and `SceneFeed` provides whole images with masks, boxes or depth maps. Every
+training of a network loads its images through `ViewFeed` or `SceneFeed`.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ class BatchFeed(ABC, Generic[T]):
     def batches(self, first: int, total: int) -> Iterator[T]:
         """Return an iterator over the batches of the updates `first` to `total` - 1."""
         if not self._looks_ahead:
-            return self._made(first, total)
-        self._ahead = Prefetcher(self._made(first, total), self._device)
+            return self._load(first, total)
+        self._ahead = Prefetcher(self._load(first, total), self._device)
         return iter(self._ahead)
 
     def verify_prefetching(self, note: Callable[[str], None]) -> None:
@@ -70,7 +70,7 @@ class BatchFeed(ABC, Generic[T]):
         """
         if not has_streams(self._device):
             return
-        alone, ahead = next(self._made(0, 1)), next(iter(Prefetcher(self._made(0, 1), self._device)))
+        alone, ahead = next(self._load(0, 1)), next(iter(Prefetcher(self._load(0, 1), self._device)))
         own = all(map(torch.equal, find_tensors(alone), find_tensors(ahead)))
         self._looks_ahead = all(gather_objects(own))
         if not self._looks_ahead:
@@ -91,17 +91,17 @@ class BatchFeed(ABC, Generic[T]):
         """Stop all threads that prepare batches."""
 
     @abstractmethod
-    def _made(self, first: int, total: int) -> Iterator[T]:
+    def _load(self, first: int, total: int) -> Iterator[T]:
         """Yield the batches of the updates `first` to `total` - 1."""
 
     def _chunks(self, first: int, total: int) -> Iterator[tuple[Integers, Integers]]:
         """Yield the epochs of this process's images and their positions in the split, for many updates at a time."""
-        updates = max(1, CHUNK_IMAGES // self._own)
+        updates = max(1, CHUNK_IMAGES // self._images_per_update)
         for start in range(first, total, updates):
             yield self._stream.locate(self._plan.positions(start, min(start + updates, total)))
 
     @property
-    def _own(self) -> int:
+    def _images_per_update(self) -> int:
         """The number of images that this process gets in an update."""
         return self._plan.microbatch * self._plan.groups_per_rank
 
@@ -139,17 +139,17 @@ class ViewFeed(BatchFeed[TrainingBatch]):
     ) -> None:
         split = spec.image_list
         super().__init__(dataset.image_numbers(split), spec.seed, ranks)
-        self._spec, self._drawn, self._dataset, self._threads = spec, views, dataset, ranks.threads
+        self._spec, self._view_specs, self._dataset, self._threads = spec, views, dataset, ranks.threads
         self._indices, size = dataset.positions(split), spec.data.image_size
         self._loader = Loader(dataset.beton_path(split), ranks.plan.microbatch, size, ranks.threads, ranks.device)
 
     def close(self) -> None:
         self._loader.close()
 
-    def _made(self, first: int, total: int) -> Iterator[TrainingBatch]:
+    def _load(self, first: int, total: int) -> Iterator[TrainingBatch]:
         for epochs, offsets in self._chunks(first, total):
             batches = self._loader.batches(self._indices[offsets], functools.partial(self._draws, epochs))
-            for _ in range(len(offsets) // self._own):
+            for _ in range(len(offsets) // self._images_per_update):
                 read = [next(batches) for _ in range(self._plan.groups_per_rank)]
                 images = torch.cat([batch.index for batch in read])
                 labels = torch.cat([classifier_labels(batch, self._dataset.facts.record) for batch in read])
@@ -165,7 +165,7 @@ class ViewFeed(BatchFeed[TrainingBatch]):
         seed, epoch = self._spec.seed, epochs[part.start : part.stop]
         return tuple(
             draw_view_params(view, seed=seed, epoch=epoch, index=index, view_number=number, height=height, width=width)
-            for number, view in enumerate(self._drawn)
+            for number, view in enumerate(self._view_specs)
         )
 
     def _views(self, batch: Batch) -> tuple[Tensor, ...]:
@@ -204,9 +204,9 @@ class SceneFeed(BatchFeed[T], Generic[PreparedImage, T]):
     def close(self) -> None:
         self._scenes.close()
 
-    def _made(self, first: int, total: int) -> Iterator[T]:
+    def _load(self, first: int, total: int) -> Iterator[T]:
         for epochs, order in self._chunks(first, total):
-            for images in self._scenes.batches(order, self._own, self._at(epochs)):
+            for images in self._scenes.batches(order, self._images_per_update, self._at(epochs)):
                 yield self._collate(images, self._device)
 
     def _at(self, epochs: Integers) -> Callable[[int, int, Tensor, bytes], PreparedImage]:

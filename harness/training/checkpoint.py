@@ -98,7 +98,9 @@ def _verify(path: Path) -> None:
     """Raise BadZipFile if a checkpoint does not match the checksums in its file, which torch.load does not compare."""
     with zipfile.ZipFile(path) as archive:
         # The list of contents has no checksum. If it marks a tensor as a folder, torch returns uninitialised memory.
-        if any(one.compress_type != zipfile.ZIP_STORED or one.external_attr & _FOLDER for one in archive.infolist()):
+        if any(
+            entry.compress_type != zipfile.ZIP_STORED or entry.external_attr & _FOLDER for entry in archive.infolist()
+        ):
             raise zipfile.BadZipFile("the list of contents has changed since it was written")
         damaged = archive.testzip()
     if damaged is not None:

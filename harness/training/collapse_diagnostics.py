@@ -64,7 +64,7 @@ def uniformity(vectors: Tensor, t: float = 2.0) -> Tensor:
 
 
 def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
-    """Return whether a run has collapsed: the mean of the last results of `projection_spread` or `effective_rank` is too low."""
+    """Return whether a run has collapsed: the mean of its last spreads or effective ranks is too low."""
     return (
         fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
     )

@@ -29,12 +29,12 @@ def world_and_rank() -> tuple[int, int]:
     return (dist.get_world_size(), dist.get_rank()) if dist.is_initialized() else (1, 0)
 
 
-def broadcast_from_rank0(act: Callable[[], T]) -> T:
-    """Call `act` in the first process only, and return its result in every process."""
+def broadcast_from_rank0(function: Callable[[], T]) -> T:
+    """Call `function` in the first process only, and return its result in every process."""
     world, rank = world_and_rank()
     if world == 1:
-        return act()
-    value = [act() if rank == 0 else None]
+        return function()
+    value = [function() if rank == 0 else None]
     dist.broadcast_object_list(value)
     return value[0]  # type: ignore[return-value]  # after the broadcast, the value is a T
 
@@ -136,13 +136,13 @@ class Ranks:
         """Return the percentage of true values in the tensors `flags` of all processes, which have equal sizes."""
         return 100 * float(self.average(flags.double().mean()))
 
-    def total(self, counts: Tensor) -> Tensor:
+    def sum_counts(self, counts: Tensor) -> Tensor:
         """Return the sum of `counts` over all processes; `counts` may be overwritten."""
         if self.plan.world > 1:
             dist.all_reduce(counts)
         return counts
 
-    def agree(self, step: int) -> None:
+    def check_same_step(self, step: int) -> None:
         """Raise RuntimeError in every process if the processes do not all continue from the same update.
 
         The processes may find different checkpoints if shared storage is not up to date on every node.
@@ -153,16 +153,16 @@ class Ranks:
                 f"the ranks find checkpoints of different updates: {steps}; all ranks must see the same storage"
             )
 
-    def rank0_first(self, act: Callable[[], T]) -> T:
-        """Call `act` in the first process, then in all others, which can read the files that the first has written."""
+    def rank0_first(self, function: Callable[[], T]) -> T:
+        """Call `function` in the first process, then in all others, which can read the files of the first."""
         if self.world_group is None:
-            return act()
+            return function()
         if self.plan.rank == 0:
-            result = act()
+            result = function()
             dist.barrier()
             return result
         dist.barrier()
-        return act()
+        return function()
 
 
 class _Gather(torch.autograd.Function):
@@ -174,9 +174,9 @@ class _Gather(torch.autograd.Function):
     @staticmethod
     def forward(ctx: Any, local: Tensor, group: dist.ProcessGroup) -> Tensor:
         ctx.group, ctx.size = group, local.shape[0]
-        everyone = local.new_empty(dist.get_world_size(group) * local.shape[0], *local.shape[1:])
-        dist.all_gather_into_tensor(everyone, local.contiguous(), group=group)
-        return everyone
+        gathered = local.new_empty(dist.get_world_size(group) * local.shape[0], *local.shape[1:])
+        dist.all_gather_into_tensor(gathered, local.contiguous(), group=group)
+        return gathered
 
     @staticmethod
     def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None]:

@@ -61,7 +61,7 @@ class FinetuneTask(ABC, Generic[N]):
         return self._feed.batches(first, self.total)
 
     def train_on(self, step: int, groups: Sequence[tuple[Any, ...]], images: Tensor) -> None:
-        """Execute an update on `groups` as `train_step` takes them; `images` holds each image's index in the dataset."""
+        """Pass `groups` to `train_step`; `images` holds the index of each image in the dataset."""
         self._last = train_step(self.state, groups)
         self._first_updates.record(step, images, self._last[0])
 

@@ -29,7 +29,7 @@ def average_gradients(parameters: Sequence[Tensor], world: int, during_backward:
         return
     exchange = _Exchange([parameter for parameter in parameters if parameter.requires_grad], world)
     hooks = [
-        parameter.register_post_accumulate_grad_hook(exchange.arrival(number))
+        parameter.register_post_accumulate_grad_hook(exchange.gradient_hook(number))
         for number, bucket in enumerate(exchange.buckets if during_backward else [])
         for parameter in bucket
     ]
@@ -49,9 +49,9 @@ class _Exchange:
         self.buckets = _buckets(parameters[::-1])  # the gradients of the last layers are ready first
         self._missing = [len(bucket) for bucket in self.buckets]
         self._sent = 0
-        self._under_way: list[tuple[list[Tensor], Tensor, dist.Work]] = []
+        self._in_flight: list[tuple[list[Tensor], Tensor, dist.Work]] = []
 
-    def arrival(self, number: int) -> Callable[[Tensor], None]:
+    def gradient_hook(self, number: int) -> Callable[[Tensor], None]:
         """Return a function that torch should call when a gradient of group `number` is ready."""
 
         def arrived(_parameter: Tensor) -> None:
@@ -65,7 +65,7 @@ class _Exchange:
         """Send all remaining groups of gradients, even incomplete ones, and store the mean gradients."""
         while self._sent < len(self.buckets):
             self._send()
-        for parameters, sums, work in self._under_way:
+        for parameters, sums, work in self._in_flight:
             work.wait()
             means = sums.div_(self._world)
             for parameter, part in zip(parameters, means.split([p.numel() for p in parameters]), strict=True):
@@ -78,19 +78,19 @@ class _Exchange:
             flat = torch.cat([_in_memory_order(parameter) for parameter in reached])
             work = dist.all_reduce(flat, async_op=True)
             assert work is not None, "all_reduce must return a handle if async_op is set"
-            self._under_way.append((reached, flat, work))
+            self._in_flight.append((reached, flat, work))
 
 
 def _buckets(parameters: Sequence[Tensor]) -> list[list[Tensor]]:
     buckets: list[list[Tensor]] = []
-    room = 0
+    free_bytes = 0
     for parameter in parameters:
         size = parameter.numel() * parameter.element_size()
-        if size > room:
+        if size > free_bytes:
             buckets.append([])
-            room = BUCKET_BYTES
+            free_bytes = BUCKET_BYTES
         buckets[-1].append(parameter)
-        room -= size
+        free_bytes -= size
     return buckets
 
 

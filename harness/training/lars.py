@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import torch
 from torch import Tensor
 from torch.optim import Optimizer as TorchOptimizer
 
 from harness.core.devices import is_accelerator
-
-if TYPE_CHECKING:
-    pass
 
 
 class LARS(TorchOptimizer):

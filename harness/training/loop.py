@@ -40,7 +40,7 @@ class DeviceFullError(RuntimeError):
         free, total = torch.cuda.mem_get_info()
         held, images = torch.cuda.max_memory_allocated(), ranks.plan.microbatch
         others = total - free - torch.cuda.memory_reserved()
-        memory, own, theirs = (f"{one / 1e9:.0f}" for one in (total, held, others))
+        memory, own, theirs = (f"{size / 1e9:.0f}" for size in (total, held, others))
         super().__init__(
             f"update {done}: a pass of {images} images needs more than the GPU's {memory} GB, of which this run used "
             f"{own} and other processes {theirs}; split the update across more GPUs with HARNESS_WORKERS: the run "
@@ -134,7 +134,7 @@ class Training:
         if saved is not None:
             self.done = saved[0]
             task.load_state_dict(saved[1])
-        ranks.agree(self.done)
+        ranks.check_same_step(self.done)
         if self._writes:
             observer.resumed(self.done)
         self._resumed_at = self._saved = self.done
@@ -154,7 +154,7 @@ class Training:
             raise DeviceFullError(self.done, self._ranks) from error
         self.done += 1
         if self.done % self._every == 0 or self.done == task.total:
-            # all processes call `diagnose`, because they may have to exchange data in it
+            # all processes call `last_metrics`, because they may have to exchange data in it
             diagnostics = task.last_metrics()
             if self._writes:
                 self._observer.report(self.done, {f"{task.name}.{name}": value for name, value in diagnostics.items()})
@@ -163,7 +163,7 @@ class Training:
             self._observer.progress(TrainingProgress(self.done, task.total, seconds, self._resumed_at))
 
     @property
-    def due(self) -> bool:
+    def checkpoint_due(self) -> bool:
         """Whether it is time to save a checkpoint."""
         return self._writes and (time.monotonic() - self._last_saved >= self._pause or self.done == self.task.total)
 
@@ -198,26 +198,28 @@ def train_on_shared_batches(trainings: Sequence[Training]) -> Iterator[tuple[Tra
     scoring, may take long. Only the first of several processes notices a request to stop; all others fail when they
     next exchange data with the first process.
     """
-    going = list(trainings)
-    total, first = going[0].task.total, going[0].done
-    if any((one.task.total, one.done) != (total, first) for one in going):
-        raise ValueError(f"trainings at different updates cannot share batches: {[one.done for one in going]}")
-    for _, batch in zip(range(first, total), going[0].task.feed(first), strict=True):
-        for one in tuple(going):
+    running = list(trainings)
+    total, first = running[0].task.total, running[0].done
+    if any((training.task.total, training.done) != (total, first) for training in running):
+        raise ValueError(
+            f"trainings at different updates cannot share batches: {[training.done for training in running]}"
+        )
+    for _, batch in zip(range(first, total), running[0].task.feed(first), strict=True):
+        for training in tuple(running):
             try:
-                one.update(batch)
+                training.update(batch)
             except Diverged as end:
-                going.remove(one)
-                yield one, end
-        if not going:
+                running.remove(training)
+                yield training, end
+        if not running:
             return
-        if any(one.due for one in going):
-            _save(going)
-        if going[0].stopping:
-            _save(going)
-            raise Stopped(going[0].done)
+        if any(training.checkpoint_due for training in running):
+            _save(running)
+        if running[0].stopping:
+            _save(running)
+            raise Stopped(running[0].done)
 
 
 def _save(trainings: Sequence[Training]) -> None:
-    for one in trainings:
-        one.save()
+    for training in trainings:
+        training.save()

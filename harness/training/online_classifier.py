@@ -17,7 +17,7 @@ from harness.training.step import train_step
 
 
 class OnlineClassifier:
-    """A linear classifier on the encoder's output for the first view, with the optimizer and schedule of the encoder."""
+    """A linear classifier on the encoder's output for the first view, with the encoder's optimizer and schedule."""
 
     def __init__(self, pretraining: TrainingState, optimizer: OptimizerSpec, classes: int) -> None:
         encoder, ranks = pretraining.method.encoder, pretraining.ranks

@@ -18,9 +18,9 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
 
     For LARS and SGD, weight decay does not apply to biases and norm parameters. Adam uses torch's L2 weight decay for
     every parameter. The optimizer is created with a learning rate of 0, because the training step sets the learning
-    rates in each update: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module` that
-    are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0 are
-    never trained: they get no gradient and are in no parameter group.
+    rates in each update: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module`
+    that are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0
+    are never trained: they get no gradient and are in no parameter group.
     """
     multipliers = {"projector": spec.projector_multiplier, "predictor": spec.predictor_multiplier}
     by_multiplier: dict[float, list[nn.Parameter]] = {}

@@ -37,7 +37,7 @@ RESULT_METRICS = ("loss", "train_top1", "spread", "effective_rank", "projection_
 def build_pretraining_state(
     spec: PretrainSpec, images: int, classes: int, ranks: Ranks, method_file: Path | None = None
 ) -> TrainingState:
-    """Create the initial state for a dataset of this size; it depends only on the seed, and is equal in all processes."""
+    """Create the initial state for a dataset of this size, which for a given seed is equal in all processes."""
     schedule, optimizer = spec.schedule, spec.optimizer
     total = total_updates(schedule.epochs, images, schedule.update_batch)
     if total < 1:

@@ -52,7 +52,7 @@ def test_batch_norm_equals_torchs(shape: tuple[int, ...], train: bool) -> None:
 
 
 def test_only_a_commit_changes_the_running_statistics() -> None:
-    """Check that running statistics change only when `update_running_stats` is called, and that pending statistics are not saved."""
+    """Check that running statistics change only in `update_running_stats`, and that pending ones are not saved."""
     norm = BatchNorm(4).double()
     norm(draw(6, 4))
     assert list(norm.state_dict()) == ["weight", "bias", "running_mean", "running_var"]
@@ -61,7 +61,7 @@ def test_only_a_commit_changes_the_running_statistics() -> None:
 
 
 def test_a_commit_uses_the_mean_over_all_forward_passes() -> None:
-    """Check that `update_running_stats` updates running statistics with the mean over all forward passes since the last commit."""
+    """Check that running statistics are updated with the mean over all forward passes since their last update."""
     norm = BatchNorm(4, momentum=0.1).double()
     batches = [draw(6, 4, seed=s) for s in range(3)]
     for x in batches:

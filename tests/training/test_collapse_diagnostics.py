@@ -20,7 +20,7 @@ from harness.training.collapse_diagnostics import (
 
 
 def test_evenly_distributed_directions_have_spread_1() -> None:
-    """Check that `projection_spread` is 1 for evenly distributed vectors: exactly for unit vectors +-e_i, nearly for noise."""
+    """Check that the spread is 1 for evenly distributed vectors: exactly for unit vectors +-e_i, nearly for noise."""
     frame = torch.cat([torch.eye(16), -torch.eye(16)])
     assert projection_spread(3 * frame) == pytest.approx(1, abs=1e-12)
     noise = torch.randn(20_000, 16, generator=torch.Generator().manual_seed(0))

@@ -97,7 +97,7 @@ def rank_main(rank: int, folder: Path) -> dict[str, Any]:
     result["file there"] = ranks.rank0_first(lambda: shared.exists() or shared.touch())
     for name, step in (("same", 5), ("other", 5 + rank)):
         try:
-            ranks.agree(step)
+            ranks.check_same_step(step)
             result[name] = "agreed"
         except RuntimeError as error:
             result[name] = str(error)
@@ -149,5 +149,5 @@ def test_a_batch_that_the_ranks_cannot_share_is_refused(two: list[dict[str, Any]
 def test_one_rank_needs_no_process_group() -> None:
     """Check that a single process needs no process group."""
     ranks = Ranks.split(9)
-    ranks.agree(3)
+    ranks.check_same_step(3)
     assert (ranks.plan.microbatch, ranks.world_group, ranks.rank0_first(lambda: "done")) == (9, None, "done")

@@ -62,7 +62,7 @@ class AccuracyTally:
         self._images += torch.bincount(labels, minlength=len(self._images))
 
     def gather(self, ranks: Ranks) -> None:
-        self._hits, self._images = ranks.total(self._hits), ranks.total(self._images)
+        self._hits, self._images = ranks.sum_counts(self._hits), ranks.sum_counts(self._images)
 
     def results(self) -> list[dict[str, float]]:
         images = self._images.tolist()
@@ -90,7 +90,7 @@ class MultilabelTally:
 
     def gather(self, ranks: Ranks) -> None:
         # on each process, the rows of images that other processes scored are zero, so the sum contains every image
-        self._logits, self._flags = ranks.total(self._logits), ranks.total(self._flags)
+        self._logits, self._flags = ranks.sum_counts(self._logits), ranks.sum_counts(self._flags)
 
     def results(self) -> list[dict[str, float]]:
         flags = self._flags.cpu()

@@ -38,7 +38,7 @@ class DepthTally:
 
     def gather(self, ranks: Ranks) -> None:
         """Add up the errors of all processes."""
-        self._sums = ranks.total(self._sums)
+        self._sums = ranks.sum_counts(self._sums)
 
     def results(self) -> dict[str, float]:
         """Map the short name of each depth metric to its value.

@@ -54,8 +54,8 @@ class DetectionTally:
 
     def gather(self, ranks: Ranks) -> None:
         """Add up the arrays of all processes; each array has zeros for the images of other processes."""
-        self._scores, self._classes = ranks.total(self._scores), ranks.total(self._classes)
-        self._verdicts, self._objects = ranks.total(self._verdicts), ranks.total(self._objects)
+        self._scores, self._classes = ranks.sum_counts(self._scores), ranks.sum_counts(self._classes)
+        self._verdicts, self._objects = ranks.sum_counts(self._verdicts), ranks.sum_counts(self._objects)
 
     def results(self) -> dict[str, float]:
         """Return ap50, the average precision at eleven values of recall, averaged over all classes, in percent.

@@ -29,7 +29,7 @@ class IouTally:
 
     def gather(self, ranks: Ranks) -> None:
         """Add up the counts of all processes."""
-        self._pixels = ranks.total(self._pixels)
+        self._pixels = ranks.sum_counts(self._pixels)
 
     def results(self) -> dict[str, float]:
         """Return miou, the intersection over union averaged over all classes, in percent.
