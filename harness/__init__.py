@@ -6,7 +6,9 @@ docs/python.md describes the functions for notebooks and scripts.
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-__version__ = "0.1.0"
+from harness.core.version import VERSION
+
+__version__ = VERSION
 __all__ = ["curves", "load_encoder", "results", "search", "sweep"]
 
 if TYPE_CHECKING:

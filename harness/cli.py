@@ -20,10 +20,10 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import NoReturn
 
-from harness import __version__
 from harness.core.errors import ConfigError, UserError
 from harness.core.redaction import escape_controls
 from harness.core.signals import RESUME_HINT
+from harness.core.version import VERSION
 
 VERBS = {
     "run": "execute the missing runs, then write the report",
@@ -68,7 +68,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     without PyYAML, rich, Ray and MLflow.
     """
     parser = _Parser(prog="harness", description="Reproduce the tables and figures of the BYOL paper.")
-    parser.add_argument("--version", action="version", version=__version__)
+    parser.add_argument("--version", action="version", version=VERSION)
     subparsers = parser.add_subparsers(required=True, metavar="VERB")
     typed_verb = next((word for word in arguments if not word.startswith("-")), None)
     for verb, summary in VERBS.items():

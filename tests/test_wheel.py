@@ -18,7 +18,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-import harness
+from harness.tracking import git_commit
 from harness.tracking.git_commit import current_commit
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
@@ -66,7 +66,7 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
         assert files(package / folder) == files(source / folder, "*.yaml") != set()
     assert files(package, "*.py") == files(source / "harness", "*.py")
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout
-    monkeypatch.setattr(harness, "__file__", str(package / "__init__.py"))
+    monkeypatch.setattr(git_commit, "PACKAGE_FOLDER", package)
     assert current_commit() == head.strip()
 
 

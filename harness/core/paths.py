@@ -8,6 +8,8 @@ from pathlib import Path
 
 from harness.core.errors import ConfigError
 
+PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
+
 
 def project_root() -> Path:
     """Return the folder that contains experiments/ and tables/, which is only read.
@@ -15,10 +17,9 @@ def project_root() -> Path:
     If the command does not run in a checkout, this is the checkout from which `harness` is imported, or the installed
     package, which contains copies of the two folders.
     """
-    package = Path(__file__).resolve().parents[1]
-    root = _current_checkout() or next(filter(_is_checkout, (package, package.parent)), None)
+    root = _current_checkout() or next(filter(_is_checkout, (PACKAGE_FOLDER, PACKAGE_FOLDER.parent)), None)
     if root is None:
-        raise ConfigError(f"{package} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
+        raise ConfigError(f"{PACKAGE_FOLDER} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
     return root
 
 

@@ -7,16 +7,15 @@ import os
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import ray
 from ray._private import ray_constants
 from ray._private.utils import read_ray_address
 
-import harness
 from harness.core.errors import ConfigError, first_line
 from harness.core.parallel_map import usable_cores
+from harness.core.paths import PACKAGE_FOLDER
 from harness.core.redaction import mask_secrets
 from harness.scheduling import RAY_ENVIRONMENT
 from harness.scheduling.nodes import node_resources
@@ -140,4 +139,4 @@ def parse_address(address: str) -> tuple[str, int]:
 
 def code_runtime_env() -> dict[str, object]:
     """Return the settings that make the nodes of a cluster import the code of this process."""
-    return {"py_modules": [str(Path(harness.__file__).parent)]}
+    return {"py_modules": [str(PACKAGE_FOLDER)]}

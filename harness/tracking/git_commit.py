@@ -6,7 +6,7 @@ import os
 import subprocess
 from pathlib import Path
 
-import harness
+from harness.core.paths import PACKAGE_FOLDER
 
 
 def current_commit() -> str:
@@ -15,9 +15,8 @@ def current_commit() -> str:
     If the code neither is in a checkout nor was installed from one, return HARNESS_COMMIT, or "unknown" if it is not
     set.
     """
-    package = Path(harness.__file__).resolve().parent
-    installed_from = package / "commit.txt"  # written by setup.py
-    commit = installed_from.read_text() if installed_from.exists() else _checkout_commit(package.parent)
+    installed_from = PACKAGE_FOLDER / "commit.txt"  # written by setup.py
+    commit = installed_from.read_text() if installed_from.exists() else _checkout_commit(PACKAGE_FOLDER.parent)
     return commit or os.environ.get("HARNESS_COMMIT") or "unknown"  # container images contain no checkout
 
 

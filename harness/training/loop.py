@@ -201,9 +201,8 @@ def train_on_shared_batches(trainings: Sequence[Training]) -> Iterator[tuple[Tra
     running = list(trainings)
     total, first = running[0].task.total, running[0].done
     if any((training.task.total, training.done) != (total, first) for training in running):
-        raise ValueError(
-            f"trainings at different updates cannot share batches: {[training.done for training in running]}"
-        )
+        steps = [training.done for training in running]
+        raise ValueError(f"trainings at different updates cannot share batches: {steps}")
     for _, batch in zip(range(first, total), running[0].task.feed(first), strict=True):
         for training in tuple(running):
             try:

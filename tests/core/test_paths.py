@@ -21,7 +21,7 @@ def test_how_the_checkout_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.delenv("HARNESS_ROOT", raising=False)
     assert (project_root(), output_root()) == (CHECKOUT, tmp_path.resolve())
     with monkeypatch.context() as moved:
-        moved.setattr(paths, "__file__", str(tmp_path / "harness" / "core" / "paths.py"))
+        moved.setattr(paths, "PACKAGE_FOLDER", tmp_path / "harness")
         with pytest.raises(ConfigError, match="run in a checkout or set HARNESS_ROOT"):
             project_root()
     (tmp_path / "experiments" / "recipes").mkdir(parents=True)

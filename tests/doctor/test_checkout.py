@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-import harness
 from harness.doctor.checkout import check_checkout
+from harness.tracking import git_commit
 
 
 @pytest.fixture
@@ -18,7 +18,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     Git does not look for a repository above it.
     """
     (tmp_path / "file").write_text("one")
-    monkeypatch.setattr(harness, "__file__", str(tmp_path / "harness" / "__init__.py"))
+    monkeypatch.setattr(git_commit, "PACKAGE_FOLDER", tmp_path / "harness")
     monkeypatch.setenv("GIT_CEILING_DIRECTORIES", str(tmp_path.parent))
     return tmp_path
 
