@@ -1,10 +1,17 @@
 """Check every objective that a run can declare, on one rank and on two."""
 
 from __future__ import annotations
+
+import math
 from collections.abc import Callable
 from functools import cache
-from harness.methods.ablations import Ablation
-from harness.methods.ablations import distance_loss
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor
+
+from harness.methods.ablations import Ablation, distance_loss
 from harness.methods.base import gather_in_one_process
 from harness.methods.byol import BYOL
 from harness.methods.catalogue import build_method
@@ -14,14 +21,7 @@ from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.batch_slices import slice_for_ranks
 from tests.support.runs import small_pretrainings
-from tests.support.runs.small_pretrainings import initial_state
-from tests.support.runs.small_pretrainings import noise_views
-from tests.support.runs.small_pretrainings import pretrain_spec
-from torch import Tensor
-from typing import Any
-import math
-import pytest
-import torch
+from tests.support.runs.small_pretrainings import initial_state, noise_views, pretrain_spec
 
 DECLARED: dict[str, dict[str, Any]] = {
     "byol": {},
