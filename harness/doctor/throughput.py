@@ -163,7 +163,7 @@ def _decoded_images_s(required: RequiredThroughput, chosen: Integers) -> float:
 
 
 def _consume_timed(numbers: Iterable[int]) -> tuple[list[int], float]:
-    """Read numbers from an iterator for at most MEASURED_S seconds; return these numbers and the elapsed time."""
+    """Read numbers from an iterator for at most MEASUREMENT_S seconds; return these numbers and the elapsed time."""
     began, consumed = time.monotonic(), list[int]()
     for number in numbers:
         consumed.append(number)

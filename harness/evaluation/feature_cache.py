@@ -86,7 +86,7 @@ class FeatureCache:
         """Make sure that the features of a split are on disk and in the memory of the first process.
 
         Every process must call this method, because each computes the features of a part of the images. If a feature is
-        not finite, every process raises NotFiniteError.
+        not finite, every process raises NonFiniteFeaturesError.
         """
         if not broadcast_from_rank0(lambda: self._load(split)):
             computed = self._compute(split)

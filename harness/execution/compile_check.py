@@ -90,9 +90,9 @@ def compile_if_verified(
 ) -> bool:
     """Compile the networks of a training if trial updates show that compiled code gives the same numbers and is faster.
 
-    The trial's result is stored in the folder UPDATE_CHECKS, under a hash of everything that the kernels depend on, and
-    reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the networks
-    are compiled.
+    The trial's result is stored in the folder UPDATE_CHECKS_FOLDER, under a hash of everything that the kernels depend
+    on, and reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the
+    networks are compiled.
     """
     if not all_ranks_can_compile(device, note):
         return False

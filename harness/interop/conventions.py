@@ -39,7 +39,8 @@ def _pad(layer: nn.Module, inputs: tuple[Tensor]) -> Tensor:
     are also correct for max-pools, because their inputs come from a ReLU and are never negative.
     """
     (x,) = inputs
-    # compute the padding for every input, because `pixel_networks.dilate` may change the layer's stride and dilation
+    # compute the padding for every input, because `pixel_networks.dilate_last_stage` may change the layer's stride and
+    # dilation
     kernel, stride = (
         1 + _square_side(layer.dilation) * (_square_side(layer.kernel_size) - 1),
         _square_side(layer.stride),

@@ -45,7 +45,7 @@ def match_resnet(tensors: Mapping[str, Tensor]) -> tuple[str, int, dict[str, Ten
     """Return the encoder's name and width, and its tensors in single precision, from tensors with torchvision's names.
 
     The returned name is a key of ENCODERS or, for any other architecture, the text form of its `ResNetShape`. Raises
-    MismatchError if the tensors do not fit a ResNet.
+    ArchitectureMismatchError if the tensors do not fit a ResNet.
     """
     encoder, width = _find_name_and_width(infer_shape(tensors), tensors["conv1.weight"].shape)
     state = {}

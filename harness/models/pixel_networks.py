@@ -60,7 +60,8 @@ def dilate_last_stage(module: nn.Module, dilation: int) -> None:
             layer.stride = (1, 1)
             if layer.kernel_size != (1, 1):
                 layer.dilation = (dilation, dilation)
-                # a padding of 0 stays 0, because encoders that pad like TensorFlow add zeros by themselves (`pad_same`)
+                # a padding of 0 stays 0, because encoders that pad like TensorFlow add zeros by themselves
+                # (`use_same_padding`)
                 layer.padding = (dilation * int(layer.padding[0]), dilation * int(layer.padding[1]))
 
 

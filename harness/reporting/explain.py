@@ -62,7 +62,7 @@ def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, An
 
 
 def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
-    """Yield the result of `explanation` as lines of text: first the common specs, then the runs of each seed."""
+    """Yield the result of `explain_cell` as lines of text: first the common specs, then the runs of each seed."""
     yield f"{explained['cell']} at profile {explained['profile']}"
     yield f"MLflow: {explained['mlflow']}"
     for part in ("subject", "evaluation"):

@@ -18,7 +18,7 @@ class WorkerLostError(RuntimeError):
 class PlacementError(WorkerLostError):
     """Raised when the workers did not get their CPUs and GPUs in time.
 
-    An UnplacedError counts as a failed attempt only after the run has waited for CPUs and GPUs for an hour.
+    An PlacementError counts as a failed attempt only after the run has waited for CPUs and GPUs for an hour.
     """
 
 

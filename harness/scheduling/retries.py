@@ -165,7 +165,7 @@ def _unwrap_cause(error: BaseException) -> BaseException:
 
 
 def _read_trial_error(trial: Any) -> BaseException:
-    """Return the exception that ended an attempt, or a LostError with Tune's message if the process sent none."""
+    """Return the exception that ended an attempt, or a WorkerLostError with Tune's message if the process sent none."""
     if trial.pickled_error_file is not None:
         error: BaseException = cloudpickle.loads(Path(trial.pickled_error_file).read_bytes())
         return error

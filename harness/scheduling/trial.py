@@ -50,7 +50,7 @@ def run_trial(config: dict[str, Any], context: RunContext, scratch: str) -> None
 
 
 def _bind_to_node(context: RunContext) -> RunContext:
-    """Add the id of this node to the context; raise UnplacedError if the node is not suitable.
+    """Add the id of this node to the context; raise PlacementError if the node is not suitable.
 
     The driver has compared the versions of all nodes when it started, but nodes may have joined the cluster since then.
     Tune ends a process that raises an error, and does not use it for further runs.

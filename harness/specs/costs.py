@@ -14,7 +14,7 @@ ACTIVATION_FRACTIONS: dict[str, float] = {"float32": 1.0, "tf32": 1.0, "bfloat16
 # the memory that a training image needs besides its kept activations, as a multiple of the first layer's output
 TRAINING_MAPS = 2
 # without a backward pass, an image needs memory for a block's input and for the outputs of the block's layers;
-# SCORED_MAPS is this memory as a multiple of the first layer's output
+# INFERENCE_MAPS is this memory as a multiple of the first layer's output
 INFERENCE_MAPS = 4
 # the number of channels in the first layer of an encoder of width 1
 STEM_CHANNELS = 64

@@ -57,9 +57,9 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the operations of the fits.
 
-        Each fit reads all features PASSES times, and multiplies them with the weights and with the gradient of the
-        logits. There is one fit on the training images for every lambda, and another on training and held-out images
-        together for the best lambda. Disk space is needed only for the features.
+        Each fit reads all features PASSES_PER_FIT times, and multiplies them with the weights and with the gradient of
+        the logits. There is one fit on the training images for every lambda, and another on training and held-out
+        images together for the best lambda. Disk space is needed only for the features.
         """
         shape = self.workload_shape(others, self.data.image_size)
         encoder, forward = costs.encoder_cost(shape)

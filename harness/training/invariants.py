@@ -37,7 +37,7 @@ def check_state(state: TrainingState, spec: PretrainSpec) -> None:
 
 
 class FirstUpdatesCheck:
-    """Records the images and losses of the first updates, and checks them in groups of LOOK_EVERY updates.
+    """Records the images and losses of the first updates, and checks them in groups of CHECK_EVERY updates.
 
     Args:
         expected: A function that returns the dataset index of each image that all processes together should use in an

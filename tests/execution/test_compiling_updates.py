@@ -68,7 +68,7 @@ def test_the_first_run_compares_both_variants(
     task: Pretraining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the first run compares compiled and plain updates on noise, and stores the result for later runs."""
-    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))  # test_update_check.py compiles whole networks
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))  # test_compile_check.py compiles whole networks
     compile_if_verified(task, "a-key", RunsFolder(tmp_path / "runs"), CPU, pytest.fail, backend="eager")
     (path,) = (tmp_path / UPDATE_CHECKS_FOLDER).iterdir()
     assert json.loads(path.read_text())["found"]["gradient_difference"] < 1e-2

@@ -128,7 +128,7 @@ def test_two_ranks_make_the_same_updates_as_one(case: str, two: list[dict[str, A
 
 
 def test_rank_0_writes_before_others_read(two: list[dict[str, Any]]) -> None:
-    """Check that inside `first_alone`, rank 0 can create a file before the other rank looks for this file."""
+    """Check that inside `rank0_first`, rank 0 can create a file before the other rank looks for this file."""
     assert [found["file there"] for found in two] == [None, True]
 
 

@@ -148,7 +148,7 @@ def test_images_that_are_read_twice_are_detected() -> None:
 
     def read(*images: int, wanted: np.ndarray = wanted) -> None:
         first = FirstUpdatesCheck(lambda _step: wanted, ranks, Method())
-        for step in range(CHECK_EVERY):  # the images are checked only after LOOK_EVERY updates
+        for step in range(CHECK_EVERY):  # the images are checked only after CHECK_EVERY updates
             first.record(step, torch.tensor(images), torch.tensor(0.0))
 
     read(9, 5, 7, 2)

@@ -103,7 +103,7 @@ def test_at_most_5_percent_of_verdicts_are_wrong(
 
 
 def test_the_expected_range_of_three_runs() -> None:
-    """Check that RANGE is the expected range of three numbers from a standard normal distribution, 3 / sqrt(pi)."""
+    """Check that EXPECTED_RANGE_OF_THREE is the expected range of three numbers from a standard normal distribution, 3 / sqrt(pi)."""
     assert pytest.approx(3 / math.sqrt(math.pi), abs=1e-4) == EXPECTED_RANGE_OF_THREE
 
 
@@ -214,7 +214,7 @@ def test_the_number_of_further_seeds_is_the_smallest(
 ) -> None:
     """Check that the recommended number of further seeds is the smallest number that leads to a decision.
 
-    The recommendation assumes that further seeds do not change the mean and spread of the results. At most MOST_SEEDS
+    The recommendation assumes that further seeds do not change the mean and spread of the results. At most MAX_SEEDS
     seeds are recommended in total.
     """
     paper = PaperNumber(mean=70.0, half_range=half_range)
