@@ -248,7 +248,7 @@ def test_ranks_compute_separate_images(digits: Dataset, tmp_path: Path, monkeypa
         monkeypatch.setattr(Ranks, "total", lambda _self, counts: counts)
         ranks = Ranks(BatchPlan(3, 1, 3, rank))
         counted = Counted()
-        parts.append(store(tmp_path, counted, digits, ranks=ranks)._computed("valid"))
+        parts.append(store(tmp_path, counted, digits, ranks=ranks)._compute("valid"))
         assert counted.images in (66, 67)
     total = torch.stack([part.values for part in parts]).sum(0)
     torch.testing.assert_close(total, alone.values, rtol=1e-5, atol=1e-5)

@@ -224,7 +224,7 @@ def test_a_batch_that_the_ranks_cannot_share(
     """Check that the record contains a clear error if the ranks cannot divide the batch evenly."""
     monkeypatch.setattr("harness.training.distributed.world_and_rank", lambda: (3, 0))
     for room in ("companions", "active_run"):  # the test has no real process group of three ranks
-        monkeypatch.setattr(f"harness.execution.{room}.from_rank_0", lambda act: act())
+        monkeypatch.setattr(f"harness.execution.{room}.broadcast_from_rank0", lambda act: act())
     key = write_spec(runs, tiny[1])
     with pytest.raises(ValueError, match="3 ranks cannot share a batch of 64 evenly"):
         execute_run(key, place)

@@ -46,7 +46,7 @@ def _fit_one(
     else:
         rows = _of_classes(model, inputs, targets)
     found = [torch.from_numpy(part).to(features.device) for part in rows[:2]]
-    value = loss.at(features.double() @ found[0].T + found[1]).value
+    value = loss.evaluate_at(features.double() @ found[0].T + found[1]).value
     weight = torch.zeros(classes, features.shape[1], dtype=torch.float64, device=features.device)
     bias = loss.limit_biases.clone()
     weight[loss.has_minimum], bias[loss.has_minimum] = found
