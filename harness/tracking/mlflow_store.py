@@ -94,7 +94,9 @@ class MlflowStore:
         requested, start_times = list(keys), start_times or {}
         with self._connected() as client:
             if start_times.keys() >= set(requested):
-                by_key = self._search_start_times(client, sorted({round(start_times[key] * 1000) for key in requested}))
+                by_key = self._search_start_times(
+                    client, sorted({_start_time_ms(start_times[key]) for key in requested})
+                )
             elif len(requested) < LIST_ALL_FROM_KEYS:
                 with ThreadPoolExecutor(PARALLEL_SEARCHES) as pool:
                     searches = pool.map(lambda key: self._search_key(client, key, start_times.get(key)), requested)
@@ -155,7 +157,7 @@ class MlflowStore:
         """Create a run with the tags that identify it, so that other processes can recognise it immediately."""
         client.create_run(
             self._experiment_id,
-            start_time=round(record.started_unix_s * 1000),
+            start_time=_start_time_ms(record.started_unix_s),
             tags={mlflow_tags.KEY_TAG: record.key} | {name: tags[name] for name in mlflow_tags.CREATION_TAGS},
             run_name=tags.get(mlflow_tags.NAME_TAG, f"{record.kind}-{record.key}"),
         )
@@ -244,6 +246,11 @@ class MlflowStore:
             # hide passwords before shortening the text
             reason = textwrap.shorten(mask_secrets(_database_error(error)), 120, placeholder=" ...")
             raise TrackingError(f"MLflow at {mask_secrets(self.uri)} does not answer: {reason}") from error
+
+
+def _start_time_ms(started_unix_s: float) -> int:
+    """Return the start time under which MLflow stores a run; never 0, which MLflow would replace by the present."""
+    return max(1, round(started_unix_s * 1000))
 
 
 def _database_error(error: BaseException) -> BaseException:

@@ -264,7 +264,7 @@ def test_listing_all_runs_equals_single_searches(
     monkeypatch.setattr(mlflow_store, "LIST_ALL_FROM_KEYS", len(keys))
     monkeypatch.setattr(mlflow_store, "RUNS_PER_PAGE", 4)
     searched: list[str] = []
-    monkeypatch.setattr(MlflowStore, "_runs", lambda _, __, key, ___: searched.append(key))
+    monkeypatch.setattr(MlflowStore, "_search_key", lambda _, __, key, ___: searched.append(key))
     assert store.find(keys) == one_by_one
     assert list(one_by_one) == keys[:9]
     assert not searched
