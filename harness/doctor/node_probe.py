@@ -28,7 +28,7 @@ from harness.doctor.runner import run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY, FolderProbe, open_folder_probe, reply_path, unwritable_result
 from harness.scheduling.nodes import node_resources
 
-# harness.scheduling.ray_cluster sets environment variables that Ray reads when it is imported
+# importing harness.scheduling sets environment variables that Ray reads when it is imported
 from harness.scheduling.ray_cluster import connect_to_ray
 from harness.scheduling.versions import package_versions
 

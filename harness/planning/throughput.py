@@ -112,9 +112,8 @@ def device_seconds(record: Record, machine: Machine) -> float:
     """
     if record.state != "done" or record.environment.get("device") not in machine.reported:
         return 0.0
-    return (record.cost.get("worker_s", 0.0) + record.cost.get("companions_worker_s", 0.0)) * _devices_per_worker(
-        record
-    )
+    worker_s = record.cost.get("worker_s", 0.0) + record.cost.get("companions_worker_s", 0.0)
+    return worker_s * _devices_per_worker(record)
 
 
 def _devices_per_worker(record: Record) -> float:
