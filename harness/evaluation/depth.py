@@ -22,9 +22,7 @@ from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
 
-RESNET50_FEATURES = (
-    2048  # features of a ResNet-50; the paper's numbers of filters (UP_PROJECTION_FILTERS) are for this encoder
-)
+RESNET50_FEATURES = 2048  # the paper's numbers of filters, UP_PROJECTION_FILTERS, are for this encoder
 SCORE_BATCH = 16
 
 

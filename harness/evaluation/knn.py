@@ -90,7 +90,7 @@ class KnnClassifier:
 
 
 def evaluate_knn(spec: KnnSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: Seal) -> EvaluationResult:
-    """Choose the number of neighbours on the held-out split, and test it; raise NonFiniteFeaturesError for broken features."""
+    """Choose the number of neighbours on the held-out split, and test it; broken features raise an error."""
     encoder, data = encoder.to(ranks.device).eval(), spec.data
     classifier = KnnClassifier(encoder, spec.precision, dataset, data.image_size, spec.temperature, ranks)
     broken = int((~torch.isfinite(classifier.bank.features.sum(1))).sum())

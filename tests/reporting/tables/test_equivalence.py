@@ -103,7 +103,7 @@ def test_at_most_5_percent_of_verdicts_are_wrong(
 
 
 def test_the_expected_range_of_three_runs() -> None:
-    """Check that EXPECTED_RANGE_OF_THREE is the expected range of three numbers from a standard normal distribution, 3 / sqrt(pi)."""
+    """Check the expected range of three numbers from a standard normal distribution, 3 / sqrt(pi)."""
     assert pytest.approx(3 / math.sqrt(math.pi), abs=1e-4) == EXPECTED_RANGE_OF_THREE
 
 
