@@ -162,12 +162,21 @@ def test_runs_that_always_fail(
     assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
 
 
-@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("seeds", "cores", "workers"),
+    [pytest.param(1, 2, 1, marks=pytest.mark.slow), pytest.param(4, 4, 2, marks=pytest.mark.soak)],
+)
 @pytest.mark.timeout(1200)
 def test_trials_start_together_and_reuse_processes(
-    tmp_path: Path, runs: RunsFolder, planned: Callable[..., Plan], monkeypatch: pytest.MonkeyPatch
+    seeds: int,
+    cores: int,
+    workers: int,
+    tmp_path: Path,
+    runs: RunsFolder,
+    planned: Callable[..., Plan],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that Tune starts several trials at once, and reuses processes although other runs have two workers."""
+    """Check that Tune starts several trials at once, and reuses processes even if other runs have two workers."""
     pending = list[int]()
 
     def trial_without_training(config: dict[str, Any], context: RunContext, scratch: str) -> None:
@@ -193,11 +202,11 @@ def test_trials_start_together_and_reuse_processes(
     monkeypatch.delenv("TUNE_MAX_PENDING_TRIALS_PG", raising=False)
     monkeypatch.setattr(watchdog.Watchdog, "on_step_begin", count)
     monkeypatch.setattr(driver, "_trainable", trial_without_training)
-    monkeypatch.setattr(ray_cluster, "usable_cores", lambda: 4)
-    plan = planned(expand_table("5b", "laptop", seeds=4))
-    outcome = execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=2), lambda _: None)
+    monkeypatch.setattr(ray_cluster, "usable_cores", lambda: cores)
+    plan = planned(expand_table("5b", "laptop", seeds=seeds))
+    outcome = execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri="", workers=workers), lambda _: None)
     assert (outcome.failed, outcome.skipped) == ((), ())
     assert max(pending) > 1
     pids = [record.environment["pid"] for run in plan.runs if run.kind == "linear" and (record := runs.read(run.key))]
-    assert len(pids) == 36
+    assert len(pids) == 9 * seeds
     assert len(set(pids)) < len(pids) / 2
