@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.programs.postgres import NO_POSTGRES_REASON, find_postgres
-from tests.support.stress.chaos import Chaos
+from tests.support.stress.chaos import ChaosTest
 from tests.support.stress.sweep_faults import Fault
 
 pytestmark = [pytest.mark.soak, pytest.mark.ray]
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.ray]
 def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
     """Check that a sweep is unaffected when processes are killed or frozen, and when a checkpoint is damaged."""
     said: list[str] = []
-    chaos = Chaos(tmp_path, said.append, cells={"byol": {}}, epochs=6)
+    chaos = ChaosTest(tmp_path, said.append, cells={"byol": {}}, epochs=6)
     faults = [
         Fault("postgres", 0.05, 2.0),
         Fault("server", 0.3, 2.0),

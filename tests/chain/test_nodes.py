@@ -71,14 +71,14 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     return made
 
 
-def drive(checkout: Checkout, cluster: Cluster, said: Path) -> Child:
+def start_driver(checkout: Checkout, cluster: Cluster, said: Path) -> Child:
     """Start a sweep in a separate process that connects to the cluster; its output is written to the file `said`."""
-    variables = {**reaching(cluster), "HARNESS_WORKERS": "2"}
+    variables = {**cluster_variables(cluster), "HARNESS_WORKERS": "2"}
     with said.open("w") as out:
         return Child(**checkout.command(*COMMAND, **variables), stdout=out, stderr=subprocess.PIPE)
 
 
-def reaching(cluster: Cluster) -> dict[str, str]:
+def cluster_variables(cluster: Cluster) -> dict[str, str]:
     """Return the environment variables with which a sweep connects to the cluster.
 
     A sweep can connect to the cluster only if it uses the same authentication mode as the process of the tests.
@@ -87,7 +87,7 @@ def reaching(cluster: Cluster) -> dict[str, str]:
     return {"RAY_ADDRESS": cluster.address, **({"RAY_AUTH_MODE": mode} if mode else {})}
 
 
-def owners(checkout: Checkout) -> dict[str, int]:
+def pids_of_young_runs(checkout: Checkout) -> dict[str, int]:
     """Return, by run key, the process ids of the runs that have made an update and are less than half done."""
     found = {}
     for folder in checkout.home.glob("runs/*/attempt-*"):
@@ -106,41 +106,43 @@ def last_update(attempt: Path) -> int:
 def node_of(cluster: Cluster, pid: int) -> Any:
     """Return the simulated node on which a process runs."""
     parents = {parent.pid for parent in psutil.Process(pid).parents()}
-    return next(one for one in cluster.worker_nodes if raylet(one) in parents)
+    return next(one for one in cluster.worker_nodes if raylet_pid(one) in parents)
 
 
 def kill_node_of(cluster: Cluster, pid: int) -> set[int]:
     """Send SIGKILL to all processes on the simulated node where process `pid` runs, and return their ids."""
     node = node_of(cluster, pid)
-    everything = {raylet(node), *(child.pid for child in psutil.Process(raylet(node)).children(recursive=True))}
+    everything = {raylet_pid(node), *(child.pid for child in psutil.Process(raylet_pid(node)).children(recursive=True))}
     for one in everything:
         os.kill(one, signal.SIGKILL)
     cluster.remove_node(node, allow_graceful=False)
     return everything
 
 
-def drain(cluster: Cluster, node: Any) -> None:
+def drain_node(cluster: Cluster, node: Any) -> None:
     """Tell Ray that a node will soon be shut down."""
     command = [str(Path(sys.executable).with_name("ray")), "drain-node", "--address", cluster.address]
     reason = ["--reason", "DRAIN_NODE_REASON_PREEMPTION", "--reason-message", "test"]
     subprocess.run([*command, "--node-id", node.node_id, *reason], check=True, capture_output=True)
 
 
-def raylet(node: Any) -> int:
+def raylet_pid(node: Any) -> int:
     """Return the process id of a node's raylet."""
     pid: int = node.all_processes["raylet"][0].process.pid
     return pid
 
 
-def controller(cluster: Cluster) -> psutil.Process:
+def train_controller(cluster: Cluster) -> psutil.Process:
     """Return the process of Ray Train's controller, if the cluster executes one run with several workers."""
-    started = {child.pid for node in cluster.list_all_nodes() for child in psutil.Process(raylet(node)).children(True)}
+    started = {
+        child.pid for node in cluster.list_all_nodes() for child in psutil.Process(raylet_pid(node)).children(True)
+    }
     processes = (one for one in psutil.process_iter(["cmdline"]) if one.pid in started)
     (found,) = (one for one in processes if "TrainController" in " ".join(one.info["cmdline"] or ()))
     return found
 
 
-def seem_elsewhere(checkout: Checkout, dead: set[int]) -> set[str]:
+def move_leases_to_other_host(checkout: Checkout, dead: set[int]) -> set[str]:
     """Change the leases of dead processes as if the processes had run on another host; return the keys of their runs.
 
     If the owner of a lease died on this host, other processes notice it immediately. The death of a process on another
@@ -155,7 +157,7 @@ def seem_elsewhere(checkout: Checkout, dead: set[int]) -> set[str]:
     return keys
 
 
-def records(runs: RunsFolder) -> dict[str, Record]:
+def finished_records(runs: RunsFolder) -> dict[str, Record]:
     """Return the records of all runs by key, after checking that all of them are done."""
     found = {key: runs.read(key) for key in runs.keys()}  # noqa: SIM118  # Runs is not a mapping
     done = {key: record for key, record in found.items() if record is not None and record.state == "done"}
@@ -163,7 +165,7 @@ def records(runs: RunsFolder) -> dict[str, Record]:
     return done
 
 
-def other_torch(folder: Path) -> str:
+def fake_other_torch(folder: Path) -> str:
     """Return an entry for PYTHONPATH with which a node seems to have another version of torch."""
     other = folder / "torch-0.0.1.dist-info"
     other.mkdir(parents=True)
@@ -176,8 +178,8 @@ def test_a_node_with_another_version_of_torch_is_refused(
     checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
 ) -> None:
     """Check that a node with another version of torch, which would change results, is refused before any run starts."""
-    node = cluster.add_node(num_cpus=1, env_vars=python_path(other_torch(tmp_path), other_code))
-    with drive(checkout, cluster, tmp_path / "said") as driver:
+    node = cluster.add_node(num_cpus=1, env_vars=python_path(fake_other_torch(tmp_path), other_code))
+    with start_driver(checkout, cluster, tmp_path / "said") as driver:
         _, complaint = driver.communicate()
     assert driver.returncode == 2, complaint
     (line,) = complaint.splitlines()
@@ -195,10 +197,10 @@ def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_c
     checkout = Checkout(tmp_path, epochs=3, cells={"long": {}}, pause_s=3.0)
     runs, pipes = RunsFolder(checkout.home / "runs"), {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
-    with Child(**checkout.command(*COMMAND, **reaching(cluster), HARNESS_THREADS="1"), **pipes) as driver:
-        ((key, pid),) = driver.until(lambda: owners(checkout)).items()
+    with Child(**checkout.command(*COMMAND, **cluster_variables(cluster), HARNESS_THREADS="1"), **pipes) as driver:
+        ((key, pid),) = driver.until(lambda: pids_of_young_runs(checkout)).items()
         drained, second = node_of(cluster, pid), runs.run_folder(key) / "attempt-2"
-        drain(cluster, drained)
+        drain_node(cluster, drained)
         owner = driver.until(lambda: read_lease(second))
         saved = last_update(runs.run_folder(key) / "attempt-1")
         driver.until(lambda: last_update(second) > saved)
@@ -206,7 +208,7 @@ def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_c
         assert MetricLog(second / "spool.jsonl").history()[1] == 0, "an update was repeated, because it was not saved"
         cluster.remove_node(drained, allow_graceful=False)
 
-        assert seem_elsewhere(checkout, kill_node_of(cluster, owner.pid)) == {key}
+        assert move_leases_to_other_host(checkout, kill_node_of(cluster, owner.pid)) == {key}
         checkout.hurry()
         cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
         output, complaint = driver.communicate()
@@ -214,7 +216,7 @@ def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_c
     failures = _lines(runs.run_folder(key) / "attempts.jsonl")
     assert {line["fault"] for line in failures} == {"node or worker"}
     assert "node.example" in {line["node"] for line in failures}
-    done = records(runs)
+    done = finished_records(runs)
     assert len(done) == 2
     _assert_as_undisturbed(runs, done, checkout.home / "data", tmp_path / "undisturbed")
 
@@ -222,7 +224,7 @@ def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_c
 @pytest.mark.slow
 def test_a_rehearsal_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
     """Check that an encoder that cannot be saved, which would cost a whole training, is found on the nodes."""
-    assert_rehearsal_finds(("unsaved",), tmp_path, **reaching(cluster))
+    assert_rehearsal_finds(("unsaved",), tmp_path, **cluster_variables(cluster))
 
 
 @pytest.mark.soak
@@ -236,10 +238,10 @@ def test_runs_of_a_dead_node_continue_on_others(
     said = tmp_path / "said"
     for _ in range(2):
         cluster.add_node(num_cpus=1, env_vars=python_path(other_code))
-    with drive(checkout, cluster, said) as driver:
-        held = driver.until(lambda: owners(checkout))
+    with start_driver(checkout, cluster, said) as driver:
+        held = driver.until(lambda: pids_of_young_runs(checkout))
         dead = kill_node_of(cluster, next(iter(held.values())))
-        lost = seem_elsewhere(checkout, dead)
+        lost = move_leases_to_other_host(checkout, dead)
         assert lost, "no run was interrupted by the death of the node"
         driver.until(lambda: "Ray's nodes: 1 gone, 0 new" in said.read_text())
         cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
@@ -248,7 +250,7 @@ def test_runs_of_a_dead_node_continue_on_others(
     assert complaint == ""
 
     runs = RunsFolder(checkout.home / "runs")
-    done = records(runs)
+    done = finished_records(runs)
     assert len(done) == 3
     assert {record.kind: record.environment["world"] for record in done.values()} == {"pretrain": 2, "linear": 1}
     attempts = {path.parent.name: _lines(path) for path in runs.path.glob("*/attempts.jsonl")}
@@ -283,7 +285,7 @@ def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path
         else:
             execute_run(key, place)
     undisturbed = RunsFolder(home / "runs")
-    for key, record in records(undisturbed).items():
+    for key, record in finished_records(undisturbed).items():
         assert record.results == done[key].results
         curves = [MetricLog(one.attempt_folder(key) / "spool.jsonl").read() for one in (undisturbed, runs)]
         assert [(point.step, point.metrics) for point in curves[0]] == [
@@ -301,18 +303,18 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     """Check that a run gets back the CPUs that Ray Train's dead controller had reserved; the cluster has no others."""
     checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
     nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
-    command = checkout.command(*COMMAND, **reaching(nodes), HARNESS_WORKERS="2")
+    command = checkout.command(*COMMAND, **cluster_variables(nodes), HARNESS_WORKERS="2")
     try:
         nodes.add_node(num_cpus=2)
         with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as driver:
-            (key,) = driver.until(lambda: owners(checkout))
-            controller(nodes).kill()
+            (key,) = driver.until(lambda: pids_of_young_runs(checkout))
+            train_controller(nodes).kill()
             said, complaint = driver.communicate()
     finally:
         nodes.shutdown()
     assert driver.returncode == 0, said + complaint
     runs = RunsFolder(checkout.home / "runs")
-    assert key in records(runs)
+    assert key in finished_records(runs)
     assert {line["fault"] for line in _lines(runs.run_folder(key) / "attempts.jsonl")} == {"node or worker"}
 
 
@@ -321,18 +323,18 @@ def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> No
     """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
     checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
     nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
-    command = checkout.command(*COMMAND, **reaching(nodes))
+    command = checkout.command(*COMMAND, **cluster_variables(nodes))
     try:
         nodes.add_node(num_cpus=1)
         with said.open("w") as out, Child(**command, stdout=out, stderr=subprocess.PIPE) as driver:
-            (pid,) = driver.until(lambda: owners(checkout)).values()
+            (pid,) = driver.until(lambda: pids_of_young_runs(checkout)).values()
             kill_node_of(nodes, pid)
-            late = nodes.add_node(num_cpus=8, env_vars=python_path(other_torch(tmp_path / "packages")))
+            late = nodes.add_node(num_cpus=8, env_vars=python_path(fake_other_torch(tmp_path / "packages")))
             # the sweep reports the dead node and the refused node in either order, or in the same line
             driver.until(lambda: "0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2])
             nodes.add_node(num_cpus=1)
             _, complaint = driver.communicate()
-        assert psutil.pid_exists(raylet(late)), "other users of the cluster may need the node"
+        assert psutil.pid_exists(raylet_pid(late)), "other users of the cluster may need the node"
     finally:
         nodes.shutdown()
     assert driver.returncode == 0, said.read_text() + complaint
@@ -345,9 +347,9 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
     checkout.change("scheduling/head_liveness.py", "HEAD_TIMEOUT_S = 30.0", "HEAD_TIMEOUT_S = 8.0")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    command = checkout.command(*COMMAND, **reaching(cluster))
+    command = checkout.command(*COMMAND, **cluster_variables(cluster))
     with Child(**command, **pipes) as driver:
-        (key,) = driver.until(lambda: owners(checkout))
+        (key,) = driver.until(lambda: pids_of_young_runs(checkout))
         driver.send_signal(signal.SIGTERM)
         said, complaint = driver.communicate()
     assert driver.returncode == 128 + signal.SIGTERM, said + complaint
@@ -360,7 +362,7 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
     assert last >= f"checkpoint-{seen.done:09d}.pt", "the last reported update must be saved"
 
     with Child(**command, **pipes) as driver:
-        driver.until(lambda: owners(checkout))
+        driver.until(lambda: pids_of_young_runs(checkout))
         for kind in ("gcs_server", "raylet"):
             for process in cluster.head_node.all_processes[kind]:
                 os.kill(process.process.pid, signal.SIGKILL)

@@ -9,7 +9,7 @@ import pytest
 
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
-from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems
+from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems_by_row
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -38,7 +38,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     )
     ended = checkout.harness("rehearse", "table5b", HARNESS_WORKERS="2")
     assert ended.returncode == 1, ended.stdout + ended.stderr
-    found = problems(ended)
+    found = problems_by_row(ended)
     assert "its process died" in found["dying"]
     assert "did not answer in time" in found["hanging"]
 

@@ -15,7 +15,7 @@ from tests.support.processes import Child
 SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "6", "--seeds", "1")
 
 
-def ended(runs: RunsFolder) -> dict[str, float | None]:
+def end_times(runs: RunsFolder) -> dict[str, float | None]:
     """Return when each finished run has ended."""
     records = (runs.read(key) for key in runs.keys())  # noqa: SIM118  # Runs is not a mapping
     return {record.key: record.ended_unix_s for record in records if record is not None and record.state == "done"}
@@ -33,11 +33,11 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     runs = RunsFolder(checkout.home / "runs")
     for finished in (1, 2):
         with Child(**checkout.command(*SEARCH, "--name", "mine")) as driver:
-            driver.until(lambda least=finished: len(ended(runs)) >= least)
+            driver.until(lambda least=finished: len(end_times(runs)) >= least)
             driver.kill()
-    before = ended(runs)
+    before = end_times(runs)
     assert checkout.harness(*SEARCH, "--name", "mine").returncode == 0
-    after = ended(runs)
+    after = end_times(runs)
     assert {key: after[key] for key in before} == before
     for file in ("mine/laptop/stopped.json", "mine/laptop/mine.csv", "mine-best/laptop/mine-best.csv"):
         found, expected = ((one.home / "experiments" / file).read_text() for one in (checkout, undisturbed))

@@ -14,12 +14,12 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
-from tests.support.stress.sweep_faults import COMMAND, ISOLATED
+from tests.support.stress.sweep_faults import COMMAND, IN_PID_NAMESPACE
 
 pytestmark = [pytest.mark.soak, pytest.mark.ray, pytest.mark.timeout(1200)]
 
 
-@pytest.mark.parametrize("isolation", [(), ISOLATED], ids=["alike", "one in a container"])
+@pytest.mark.parametrize("isolation", [(), IN_PID_NAMESPACE], ids=["alike", "one in a container"])
 def test_two_simultaneous_sweeps(isolation: tuple[str, ...], tmp_path: Path) -> None:
     """Check that two simultaneous sweeps train each run only once and print the same table.
 

@@ -23,7 +23,7 @@ MESSAGES = {
 }
 
 
-def problems(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
+def problems_by_row(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
     """Return the first problem that `harness rehearse` has printed for each affected row of Table 5b, by row id."""
     lines = [line.removeprefix("problem: ") for line in ended.stdout.splitlines() if "problem: " in line]
     return {line.split("table5b:")[1].split()[0]: line for line in reversed(lines)}
@@ -56,7 +56,7 @@ def assert_rehearsal_finds(rows: tuple[str, ...], folder: Path, **variables: str
     )
     ended = checkout.harness("rehearse", "table5b", **variables)
     assert ended.returncode == 1, ended.stdout + ended.stderr
-    reported = problems(ended)
+    reported = problems_by_row(ended)
     assert set(reported) == set(rows), ended.stdout
     assert all(text in reported[row] for row in rows for text in MESSAGES[row]), reported
     assert not (checkout.home / "runs").exists(), "a rehearsal must not write into the folder of real runs"

@@ -21,8 +21,8 @@ from harness.tracking.store import EXPERIMENT_NAME, TrackingError
 from harness.tracking.sync import sync_runs
 from tests.support.programs.mlflow_server import MlflowServer
 from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
-from tests.support.stress.mlflow_points import difference
-from tests.support.stress.store_writers import Counts, write_all
+from tests.support.stress.mlflow_points import compare_with_mlflow
+from tests.support.stress.store_writers import AnswerCounts, run_writers
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
 KEY = "a" * 16
@@ -51,7 +51,7 @@ def _wait_for(counts: Any, more: int) -> None:
         time.sleep(0.05)
 
 
-def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: Counts) -> None:
+def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: AnswerCounts) -> None:
     """Kill each service while all writers are at work, and restart it once every writer has failed to reach it."""
     _wait_for(counts.answered, SENT)
     for service in services:
@@ -65,8 +65,8 @@ def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: Counts)
 def test_the_database_is_killed_while_processes_write(postgres: PostgresServer, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if the database is killed while several processes write."""
     runs = RunsFolder(tmp_path / "runs")
-    told = write_all(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
-    found = difference(runs, postgres.uri)
+    told = run_writers(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
+    found = compare_with_mlflow(runs, postgres.uri)
     assert found.points > 1000
     assert len(runs.keys()) >= WRITERS
     assert (found.lost, found.doubled) == ({}, {})
@@ -79,8 +79,8 @@ def test_database_and_server_are_killed_while_processes_write(empty: PostgresSer
     """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""
     runs = RunsFolder(tmp_path / "runs")
     with MlflowServer(tmp_path, empty.uri) as server:
-        told = write_all(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
-        found = difference(runs, empty.uri)
+        told = run_writers(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
+        found = compare_with_mlflow(runs, empty.uri)
     assert found.points > 1000
     assert (found.lost, found.doubled) == ({}, {})
     assert all(one.refused for one in told)

@@ -20,14 +20,14 @@ from typing import Any
 
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
-from tests.support.stress.sweep_faults import COMMAND, Disturbed, Fault
-from tests.support.stress.sweep_outcome import check, last_step
+from tests.support.stress.sweep_faults import COMMAND, DisturbedSweep, Fault
+from tests.support.stress.sweep_outcome import assert_same_outcome, last_step
 from tests.support.yaml_files import edit_yaml
 
-LASTING = ("server", "postgres", "frozen", "files", "disk")
-KINDS = ("worker", "driver", "bit", "clock", *LASTING)
-FAULTS = 11
-LAST = 0.9  # all faults happen before this fraction of all updates is done
+LASTING_FAULTS = ("server", "postgres", "frozen", "files", "disk")
+FAULT_KINDS = ("worker", "driver", "bit", "clock", *LASTING_FAULTS)
+FAULTS_PER_SWEEP = 11
+LAST_FAULT_FRACTION = 0.9  # all faults happen before this fraction of all updates is done
 DOWN_SECONDS = (2.0, 8.0)
 NEGATIVES = {"objective.beta": 1.0, "objective.temperature": 0.1}
 CELLS: dict[str, dict[str, Any]] = {
@@ -45,17 +45,17 @@ PAUSE_S = 0.2
 UNDISTURBED_SECONDS = 600.0
 
 
-def drawn(seed: int, kinds: Sequence[str] = KINDS, number: int = FAULTS) -> list[Fault]:
+def draw_faults(seed: int, kinds: Sequence[str] = FAULT_KINDS, number: int = FAULTS_PER_SWEEP) -> list[Fault]:
     """Choose random faults that are spread over the sweep, with at least one fault of each kind."""
     draw = random.Random(seed)
     chosen = [*kinds, *draw.choices(kinds, k=number - len(kinds))]
     draw.shuffle(chosen)
-    shares = [LAST * (place + draw.random()) / number for place in range(number)]
-    downs = [draw.uniform(*DOWN_SECONDS) if kind in LASTING else 0.0 for kind in chosen]
+    shares = [LAST_FAULT_FRACTION * (place + draw.random()) / number for place in range(number)]
+    downs = [draw.uniform(*DOWN_SECONDS) if kind in LASTING_FAULTS else 0.0 for kind in chosen]
     return [Fault(*told) for told in zip(chosen, shares, downs, strict=True)]
 
 
-class Chaos:
+class ChaosTest:
     """Runs some cells of Table 5b, first undisturbed, then under faults, and keeps all files in `folder`."""
 
     def __init__(
@@ -78,11 +78,11 @@ class Chaos:
         """Repeat the sweep with these faults; raise AssertionError if any result differs or a file is left over."""
         self._say(f"seed {seed}: {', '.join(map(str, faults))}")
         checkout, draw = self._checkout(f"seed-{seed}"), random.Random(seed)
-        with Disturbed(checkout, self._updates, self._say, self._data, rival) as disturbed:
+        with DisturbedSweep(checkout, self._updates, self._say, self._data, rival) as disturbed:
             for fault in faults:
                 disturbed.inject(fault, draw)
             disturbed.end()
-            check(checkout, self._quiet, disturbed.uri, self._say)
+            assert_same_outcome(checkout, self._quiet, disturbed.uri, self._say)
         self._say(f"seed {seed}: {len(faults)} faults survived")
 
     def _checkout(self, name: str) -> Checkout:
@@ -103,9 +103,9 @@ def main() -> int:
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="a new folder for all files, which stays")
     chosen = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="harness-chaos-", ignore_cleanup_errors=True) as scratch:
-        chaos = Chaos(chosen.keep or Path(scratch), _say)
+        chaos = ChaosTest(chosen.keep or Path(scratch), _say)
         for seed in chosen.seed:
-            chaos.run_with_faults(seed, drawn(seed), rival=True)
+            chaos.run_with_faults(seed, draw_faults(seed), rival=True)
     return 0
 
 

@@ -17,7 +17,7 @@ Points = Counter[tuple[str, str, int, int, str]]  # key, metric, step, time, val
 
 
 @dataclass(frozen=True)
-class Difference:
+class PointDifference:
     """The metric values that MLflow lacks, and those that it has twice or in a second MLflow run with the same key."""
 
     points: int
@@ -25,13 +25,13 @@ class Difference:
     doubled: Points
 
 
-def difference(runs: RunsFolder, uri: str) -> Difference:
+def compare_with_mlflow(runs: RunsFolder, uri: str) -> PointDifference:
     """Compare the runs in a folder with the active MLflow runs at a tracking URI."""
-    told, held = Counter(_told(runs)), Counter(_held(uri))
-    return Difference(told.total(), told - held, held - told)
+    told, held = Counter(_spooled_points(runs)), Counter(_mlflow_points(uri))
+    return PointDifference(told.total(), told - held, held - told)
 
 
-def _told(runs: RunsFolder) -> Iterator[tuple[str, str, int, int, str]]:
+def _spooled_points(runs: RunsFolder) -> Iterator[tuple[str, str, int, int, str]]:
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read():
             for name, value in point.metrics.items():
@@ -47,7 +47,7 @@ def _told(runs: RunsFolder) -> Iterator[tuple[str, str, int, int, str]]:
                 yield key, f"{prefix}{name}", 0, ended, repr(float(value))
 
 
-def _held(uri: str) -> Iterator[tuple[str, str, int, int, str]]:
+def _mlflow_points(uri: str) -> Iterator[tuple[str, str, int, int, str]]:
     client = MlflowClient(uri)
     experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
     assert experiment is not None

@@ -42,7 +42,7 @@ END_SECONDS = 120
 
 
 @dataclass(frozen=True)
-class Told:
+class WriterLog:
     """The log of one writer: the duration of each `put` in seconds, and how often the store did not answer."""
 
     puts: tuple[float, ...]
@@ -50,14 +50,14 @@ class Told:
 
 
 @dataclass(frozen=True)
-class Counts:
+class AnswerCounts:
     """Two arrays that all processes share: for each writer, how often the store answered, and how often it did not."""
 
     answered: Any
     refused: Any
 
 
-class Timed(MlflowStore):
+class TimedStore(MlflowStore):
     """An MLflow store that records how long each call of `put` takes."""
 
     def __init__(self, uri: str) -> None:
@@ -74,8 +74,8 @@ class Timed(MlflowStore):
 class Writer:
     """One of the processes that write to the store."""
 
-    def __init__(self, uri: str, folder: Path, number: int, counts: Counts) -> None:
-        self._runs, self._store = RunsFolder(folder), Timed(uri)
+    def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts) -> None:
+        self._runs, self._store = RunsFolder(folder), TimedStore(uri)
         self._number, self._counts = number, counts
         self._made = 0
 
@@ -117,11 +117,11 @@ class Writer:
         self._counts.answered[self._number] += 1
         return True
 
-    def send_the_rest(self) -> Told:
+    def send_the_rest(self) -> WriterLog:
         ends = time.monotonic() + END_SECONDS
         while not self.send(self._keys(self._number)):
             assert time.monotonic() < ends, "the store has not come back in time"
-        return Told(tuple(self._store.puts), self._counts.refused[self._number])
+        return WriterLog(tuple(self._store.puts), self._counts.refused[self._number])
 
     def _latest_of_the_other(self) -> str:
         return max(self._keys(self._number ^ 1), default="none")
@@ -130,7 +130,7 @@ class Writer:
         return [path.parent.name for path in self._runs.path.glob(f"{number:04x}*/record.json")]
 
 
-def _write(uri: str, folder: Path, number: int, begin: Any, over: Event, told: Any, counts: Counts) -> None:
+def _write(uri: str, folder: Path, number: int, begin: Any, over: Event, told: Any, counts: AnswerCounts) -> None:
     tempfile.tempdir = tempfile.mkdtemp(dir=folder.parent)  # MLflow puts its lock files into this folder
     writer = Writer(uri, folder, number, counts)
     begin.wait(START_SECONDS)
@@ -156,12 +156,12 @@ def _start_writers(writers: int, uri: str, folder: Path, *shared: Any) -> None:
     sys.exit(int(failed))
 
 
-def write_all(uri: str, folder: Path, writers: int, meanwhile: Callable[[Counts], None]) -> list[Told]:
+def run_writers(uri: str, folder: Path, writers: int, meanwhile: Callable[[AnswerCounts], None]) -> list[WriterLog]:
     """Let the writers report to the store at `uri` until `meanwhile` returns; return when all data has arrived."""
     folder.mkdir(parents=True, exist_ok=True)
     context = get_context("spawn")
     begin, over, told = context.Barrier(writers + 1), context.Event(), context.Queue()
-    counts = Counts(context.Array("i", writers), context.Array("i", writers))
+    counts = AnswerCounts(context.Array("i", writers), context.Array("i", writers))
     starter = context.Process(target=_start_writers, args=(writers, uri, folder, begin, over, told, counts))
     starter.start()
     try:
@@ -169,7 +169,7 @@ def write_all(uri: str, folder: Path, writers: int, meanwhile: Callable[[Counts]
         meanwhile(counts)
         over.set()
         ends = time.monotonic() + END_SECONDS + 60
-        said: list[Told] = []
+        said: list[WriterLog] = []
         while len(said) < writers:
             assert time.monotonic() < ends, "a writer has not ended in time"
             assert not starter.exitcode, "a writer failed"

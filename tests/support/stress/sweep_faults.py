@@ -21,11 +21,11 @@ from tests.support import STARTUP_FOLDER
 from tests.support.checkout import Checkout
 from tests.support.programs.mlflow_server import MlflowServer
 from tests.support.programs.postgres import PostgresServer
-from tests.support.stress.sweep_outcome import last_step, processes
+from tests.support.stress.sweep_outcome import last_step, processes_of_home
 
 COMMAND = ("run", "table5b", "--seeds", "1")
 # the command that gives a program process ids of its own, as a container does
-ISOLATED = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
+IN_PID_NAMESPACE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")
 # timeout between two faults, and from the last fault to the end of the sweep; long enough for a busy machine
 STEP_SECONDS = 400.0
 # Python imports this module first in each process of the sweep; it adds the seconds in a file to the time of day
@@ -58,7 +58,7 @@ class Fault:
         return f"{self.kind} at {self.share:.0%}" + (f" for {self.down_s:.1f} s" if self.down_s else "")
 
 
-class Disturbed:
+class DisturbedSweep:
     """Runs MLflow, PostgreSQL and the sweep inside a `with` block."""
 
     def __init__(
@@ -68,7 +68,7 @@ class Disturbed:
 
         With `rival`, a second sweep of the same table runs in another PID namespace; its workers suffer faults too.
         """
-        self._isolations: list[tuple[str, ...]] = [(), ISOLATED] if rival else [()]
+        self._isolations: list[tuple[str, ...]] = [(), IN_PID_NAMESPACE] if rival else [()]
         self._checkout, self._updates, self._say = checkout, updates, say
         self._folder = checkout.home.parent
         self._postgres = PostgresServer()
@@ -84,7 +84,7 @@ class Disturbed:
         self._starting: dict[str, Future[None]] = {}
         self._failed = 0
 
-    def __enter__(self) -> Disturbed:
+    def __enter__(self) -> DisturbedSweep:
         with ExitStack() as stack:
             stack.enter_context(self._postgres)
             stack.enter_context(self._server)
@@ -215,9 +215,9 @@ class Disturbed:
     def _owners(self) -> list[tuple[str, int]]:
         """Return the runs that are being executed, with their processes."""
         ours, found = dict[tuple[str, int], int](), []
-        for pid in processes(self._checkout.home):
+        for pid in processes_of_home(self._checkout.home):
             with suppress(OSError):  # the process has ended
-                ours[_own_view(pid)] = pid
+                ours[_namespace_and_pid(pid)] = pid
         for path in sorted(self._checkout.home.glob("runs/*/attempt-*/lease.json")):
             try:
                 owner = json.loads(path.read_text())
@@ -248,7 +248,7 @@ class Disturbed:
         return f"SIGKILL to {name}, to be started again after {fault.down_s:.1f} s"
 
 
-def _own_view(pid: int) -> tuple[str, int]:
+def _namespace_and_pid(pid: int) -> tuple[str, int]:
     """Return the number of a process's PID namespace, and the id that the process has there."""
     ids = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if line.startswith("NSpid:"))
     return str(os.stat(f"/proc/{pid}/ns/pid").st_ino), int(ids.split()[-1])

@@ -10,24 +10,24 @@ from typing import Any
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
-from tests.support.stress.mlflow_points import difference
+from tests.support.stress.mlflow_points import compare_with_mlflow
 
 LINGER_SECONDS = 60.0  # how long Ray's processes may outlive a killed driver
 
 
-def check(disturbed: Checkout, undisturbed: Checkout, uri: str, say: Callable[[str], None]) -> None:
+def assert_same_outcome(disturbed: Checkout, undisturbed: Checkout, uri: str, say: Callable[[str], None]) -> None:
     """Check that a disturbed sweep gives the undisturbed results, and MLflow has each metric value exactly once."""
     wanted, got = _outcome(undisturbed), _outcome(disturbed)
     for what, told in wanted.items():
         assert got.get(what) == told, f"{what}: {got.get(what)}, undisturbed {told}"
     say(f"{len(wanted) - 1} runs: table, results and curves are those of the undisturbed sweep, to the bit")
-    found = difference(RunsFolder(disturbed.home / "runs"), uri)
+    found = compare_with_mlflow(RunsFolder(disturbed.home / "runs"), uri)
     say(f"{found.points} points in MLflow: {found.lost.total()} lost, {found.doubled.total()} doubled")
     assert not found.lost, found.lost
     assert not found.doubled, found.doubled
     assert _left_over(disturbed) == []
     ends = time.monotonic() + LINGER_SECONDS
-    while left := list(processes(disturbed.home)):
+    while left := list(processes_of_home(disturbed.home)):
         assert time.monotonic() < ends, [Path(f"/proc/{pid}/cmdline").read_text() for pid in left]
         time.sleep(0.5)
     cleared = disturbed.harness("gc", "--yes")  # a killed driver leaves Ray's files behind
@@ -36,7 +36,7 @@ def check(disturbed: Checkout, undisturbed: Checkout, uri: str, say: Callable[[s
     say("no lease, no half-written file, no process is left, and after `harness gc` nothing of Ray's")
 
 
-def processes(home: Path) -> Iterator[int]:
+def processes_of_home(home: Path) -> Iterator[int]:
     """Yield the running processes whose HARNESS_HOME is this folder."""
     for path in Path("/proc").iterdir():
         try:
