@@ -31,7 +31,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     checkout.change("scheduling/driver.py", "REHEARSAL_RANK_TIMEOUT_S = 300.0", "REHEARSAL_RANK_TIMEOUT_S = 20.0")
     checkout.plant(
         "training/pretraining.py",
-        "        self._last = update(self.state, self.plan, step, batch.groups, self.ranks)\n",
+        "        self._last = loss, outputs = ",
         "        if self.ranks.plan.rank == 1 and step == self.total - 1:\n"
         '            hangs = self.spec.objective.normalization == "layer"\n'
         '            __import__("time").sleep(60) if hangs else __import__("os")._exit(3)\n',

@@ -34,24 +34,24 @@ def assert_rehearsal_finds(rows: tuple[str, ...], folder: Path, **variables: str
     checkout = Checkout(folder, cells={row: CELLS[row] for row in rows})
     checkout.plant(
         "training/pretraining.py",
-        "        save_encoder(path, self.state.online.encoder)\n",
+        "        save_encoder(path, ",
         '        if self.spec.objective.normalization == "layer":\n'
         '            raise RuntimeError("an encoder that cannot be saved")\n',
     )
     checkout.plant(
         "training/pretraining.py",
-        "        history = self.state.history\n        names = (",
+        "        names = [name for name in RESULT_METRICS",
         '        if self.spec.objective.target == "online":\n            __import__("os")._exit(3)\n',
     )
     checkout.plant(
         "training/pretraining.py",
-        "        state = self.state.state_dict()\n",
+        "        state = {**self.state.state_dict(), ",
         '        if self.spec.objective.normalization == "batch":\n'
         '            raise OSError(28, "No space left on device")\n',
     )
     checkout.plant(
         "evaluation/linear.py",
-        "        self._feed = Feed(spec, (training_view(spec.data),), dataset, ranks)\n",
+        "        self._feed = ",
         '        raise OSError(5, "Input/output error", "train.beton")\n',
     )
     ended = checkout.harness("rehearse", "table5b", **variables)
