@@ -85,7 +85,7 @@ def _comparison_row(metric: Metric, first: Collection[float], second: Collection
     interval = welch_interval(first, second)
     ends = [metric.format_value(end) for end in interval or ()]
     return [
-        *map(metric.text, means),
+        *map(metric.format_value, means),
         metric.format_value(means[1] - means[0]),
         f"{ends[0]} to {ends[1]}" if ends else "-",
         f"{len(first)}, {len(second)}",
