@@ -18,7 +18,7 @@ from torch import Tensor
 
 from harness.data.storage.targets import PRESENT
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures
-from harness.evaluation.finetune import check_classes
+from harness.evaluation.labels import check_classes
 from harness.evaluation.logistic_regression.solver import LogisticFit
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
