@@ -66,14 +66,14 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
-        return score_only_candidate(self.spec.evaluation, "pct_1.25", self._tested, seal, self.ranks)
+        return score_only_candidate(self.spec.evaluation, "pct_1.25", self._score_test_split, seal, self.ranks)
 
     def _images(self, batch: DepthBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
         return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.prediction.weight.dtype)
 
     @torch.no_grad()
-    def _tested(self) -> dict[str, float]:
+    def _score_test_split(self) -> dict[str, float]:
         """Return the errors on the centre crop of each test image; the crop has the same size as in training.
 
         Each process works on a part of the images.
@@ -108,11 +108,11 @@ def reverse_huber_loss(predicted: Tensor, depth: Tensor, *, gather: Callable[[Te
     process, but the maximum is computed over the pixels of all processes. P is the mean number of pixels per process,
     so the losses of the processes must be averaged. `gather` concatenates a tensor over the processes.
     """
-    known = torch.isfinite(depth) & (depth > 0)
-    x = (predicted - depth.where(known, predicted.detach())).where(known, 0).abs()
+    measured = torch.isfinite(depth) & (depth > 0)
+    x = (predicted - depth.where(measured, predicted.detach())).where(measured, 0).abs()
     c = HUBER_THRESHOLD_FRACTION * gather(x.detach().max()[None]).max()
     # a positive c avoids 0 / 0 if all errors are 0; the loss and its gradient are then 0
     c = c.clamp_min(torch.finfo(x.dtype).tiny)
     loss = torch.where(x <= c, x, (x.square() + c.square()) / (2 * c)).sum()
-    pixels = gather(known.sum()[None].to(x.dtype)).mean()
+    pixels = gather(measured.sum()[None].to(x.dtype)).mean()
     return loss / pixels.clamp_min(1)

@@ -26,7 +26,12 @@ from harness.training.finetune_task import FinetuneTask
 from harness.training.schedules import step_decay
 
 SCORE_BATCH = 16  # number of images that are read together, although each passes through the network alone
-LOSSES = ("loss_objectness", "loss_rpn_box_reg", "loss_classifier", "loss_box_reg")  # torchvision's names of the losses
+LOSS_NAMES = (
+    "loss_objectness",
+    "loss_rpn_box_reg",
+    "loss_classifier",
+    "loss_box_reg",
+)  # torchvision's names of the losses
 
 
 @unique
@@ -58,7 +63,7 @@ class BoxDetection(Method):
         torch.manual_seed(example.seed)
         boxes, classes = example.objects[:, :4], example.objects[:, 4]
         by_name = self.network.losses([image], [example.edge], [boxes], [classes])
-        losses = torch.stack([by_name[name] for name in LOSSES])
+        losses = torch.stack([by_name[name] for name in LOSS_NAMES])
         return losses.sum(), {"losses": losses[None]}
 
 
@@ -99,11 +104,11 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
 
     def output_metrics(self, outputs: Outputs) -> dict[str, float]:
         """Return the four losses of which the loss is the sum."""
-        return dict(zip(LOSSES, self.ranks.average(outputs["losses"].mean(0)).tolist(), strict=True))
+        return dict(zip(LOSS_NAMES, self.ranks.average(outputs["losses"].mean(0)).tolist(), strict=True))
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
-        return score_only_candidate(self.spec.evaluation, "ap50", self._tested, seal, self.ranks)
+        return score_only_candidate(self.spec.evaluation, "ap50", self._score_test_split, seal, self.ranks)
 
     def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
         drawn = draw_uniforms(self.spec.seed, epoch, number, len(DrawIndex))
@@ -117,7 +122,7 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         mean, std = (image.new_tensor(each)[:, None, None] for each in (self._dataset.mean, self._dataset.std))
         return (image - mean) / std
 
-    def _tested(self) -> dict[str, float]:
+    def _score_test_split(self) -> dict[str, float]:
         """Return the metrics on the test split; each process works on a part of the images."""
         plan, network = self.ranks.plan, self.network.eval()
         scenes = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
@@ -125,9 +130,9 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         order = np.arange(plan.rank, len(scenes), plan.world)
         try:
             batches = scenes.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))
-            for row, pixels, target in (one for batch in batches for one in batch):
-                (found,) = network.detections([self._image(pixels)], [self.spec.test_edge])
-                tally.add(row, *found, torch.from_numpy(decode_boxes(target)))
+            for row, pixels, target in (example for batch in batches for example in batch):
+                (detections,) = network.detections([self._image(pixels)], [self.spec.test_edge])
+                tally.add(row, *detections, torch.from_numpy(decode_boxes(target)))
         finally:
             scenes.close()
             network.train()
@@ -137,12 +142,13 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
 
 def examples_to_device(examples: list[DetectionExample], device: torch.device) -> list[DetectionExample]:
     """Copy images and objects to a device; each image is copied separately, because images differ in size."""
-    on = [
-        copy_arrays_to_device({"pixels": one.pixels.numpy(), "objects": one.objects.numpy()}, device)
-        for one in examples
+    copies = [
+        copy_arrays_to_device({"pixels": example.pixels.numpy(), "objects": example.objects.numpy()}, device)
+        for example in examples
     ]
     return [
-        one._replace(pixels=there["pixels"], objects=there["objects"]) for one, there in zip(examples, on, strict=True)
+        example._replace(pixels=arrays["pixels"], objects=arrays["objects"])
+        for example, arrays in zip(examples, copies, strict=True)
     ]
 
 

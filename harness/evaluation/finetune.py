@@ -11,7 +11,7 @@ from torch import Tensor
 
 from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.labels import chance_score, check_classes
+from harness.evaluation.labels import chance_score, check_every_class_occurs
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import selection_metric
 from harness.methods.base import Outputs
@@ -33,8 +33,8 @@ from harness.training.schedules import cosine_decay, peak_learning_rate, total_u
 @torch.no_grad()
 def predict_logits(network: Classifier, view: Tensor) -> Tensor:
     """Return the network's logits for a batch of images in the shape (1, B, classes), which Scorer expects."""
-    said: Tensor = network(view.to(network.classifier.weight.dtype))
-    return said[None]
+    logits: Tensor = network(view.to(network.classifier.weight.dtype))
+    return logits[None]
 
 
 def count_updates(spec: FinetuneSpec, images: int) -> int:
@@ -65,9 +65,9 @@ class NearChanceError(Diverged):
     Its training then ends without a score, so the hyperparameters of this network are never chosen.
     """
 
-    def __init__(self, updates: int, score: float, guessed: float) -> None:
+    def __init__(self, updates: int, score: float, chance: float) -> None:
         super().__init__(updates, {})
-        self.args = (f"ended at update {updates}: {score:.1f} on held-out images, where chance is {guessed:.1f}",)
+        self.args = (f"ended at update {updates}: {score:.1f} on held-out images, where chance is {chance:.1f}",)
 
 
 class Finetuning(FinetuneTask[Classifier]):
@@ -79,7 +79,7 @@ class Finetuning(FinetuneTask[Classifier]):
     name = "finetune"
 
     def __init__(self, spec: FinetuneSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
-        check_classes(dataset, spec.data.train)
+        check_every_class_occurs(dataset, spec.data.train)
         self.spec, self._dataset = spec, dataset
         feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks)
@@ -103,9 +103,9 @@ class Finetuning(FinetuneTask[Classifier]):
     def _end_if_hopeless(self, points: float) -> None:
         (score,) = self.results().values()
         self.network.train()
-        guessed = chance_score(self._dataset, self.spec.data.select)
-        if score < guessed + points:
-            raise NearChanceError(self.state.step, score, guessed)
+        chance = chance_score(self._dataset, self.spec.data.select)
+        if score < chance + points:
+            raise NearChanceError(self.state.step, score, chance)
 
     def output_metrics(self, outputs: Outputs) -> dict[str, float]:
         return {"train_top1": self.ranks.percentage(outputs["correct"])}
@@ -119,8 +119,8 @@ class Finetuning(FinetuneTask[Classifier]):
 
     def scores(self, split: str, apart_from: str | None = None) -> dict[str, float]:
         """Return the metrics of the network on a split, by their short names; see Scorer.scores."""
-        (found,) = self._scorer.scores(split, 1, partial(predict_logits, self.network.eval()), apart_from)
-        return found
+        (metrics,) = self._scorer.scores(split, 1, partial(predict_logits, self.network.eval()), apart_from)
+        return metrics
 
     def save_network(self, path: Path) -> None:
         """Save the encoder and classifier with running statistics, for a test if their hyperparameters are chosen."""

@@ -23,7 +23,7 @@ def chance_score(dataset: Dataset, split: str) -> float:
     return 100 * float((flags == PRESENT).sum() / (flags != DIFFICULT).sum())
 
 
-def check_classes(dataset: Dataset, split: str) -> None:
+def check_every_class_occurs(dataset: Dataset, split: str) -> None:
     """Raise DataError if a class has no training images, because a classifier could never learn it."""
     absent = np.setdiff1d(np.arange(dataset.classes), _present_classes(dataset, split))
     if absent.size:

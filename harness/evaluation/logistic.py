@@ -18,7 +18,7 @@ from torch import Tensor
 
 from harness.data.storage.targets import PRESENT
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures
-from harness.evaluation.labels import check_classes
+from harness.evaluation.labels import check_every_class_occurs
 from harness.evaluation.logistic_regression.solver import LogisticFit
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
@@ -55,7 +55,7 @@ class LogisticEvaluation:
     """
 
     def __init__(self, spec: LogisticSpec, store: FeatureCache, solver: Solver, observer: FitObserver) -> None:
-        check_classes(store.dataset, spec.data.train)
+        check_every_class_occurs(store.dataset, spec.data.train)
         self.spec, self.strengths = spec, log_spaced_strengths(spec.strengths)
         self.total = len(self.strengths) + 1  # one fit for each regularisation strength, and a final fit with the best
         self._metric = store.dataset.facts.metric

@@ -70,10 +70,10 @@ class Scorer:
                 yield rows[batch.offset.start : batch.offset.stop], view, classifier_labels(batch, data.facts.record)
 
 
-def own_accuracy(method: Supervised, scorer: Scorer) -> dict[str, float]:
+def supervised_test_accuracy(method: Supervised, scorer: Scorer) -> dict[str, float]:
     """Return the test accuracy of the classifier that supervised training has trained together with the encoder."""
-    (found,) = scorer.scores("test", 1, lambda view: method.predict_logits(view)[None])
-    return {f"pretrain.{name}": found[name] for name in ("top1", "top5")}
+    (metrics,) = scorer.scores("test", 1, lambda view: method.predict_logits(view)[None])
+    return {f"pretrain.{name}": metrics[name] for name in ("top1", "top5")}
 
 
 def _centre_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:

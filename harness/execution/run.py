@@ -18,7 +18,7 @@ import torch
 from harness.config.method_file import METHOD_COPY_NAME
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.evaluation.online_knn import build_online_knn
-from harness.evaluation.scorer import Scorer, own_accuracy
+from harness.evaluation.scorer import Scorer, supervised_test_accuracy
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.companions import start_companion
 from harness.execution.compile_check import compile_if_verified
@@ -149,7 +149,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
         task.save_encoder(run.folder / "encoder.safetensors")
     results = task.results()
     if isinstance(task.state.method, Supervised):
-        results |= own_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
+        results |= supervised_test_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
     environment = run.record.environment | {"compiled": compiled}
     return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost, environment=environment)
 

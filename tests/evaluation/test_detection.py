@@ -20,7 +20,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.detection import LOSSES, DetectionExample, DetectionTraining, longest_edge
+from harness.evaluation.detection import LOSS_NAMES, DetectionExample, DetectionTraining, longest_edge
 from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
 from harness.models.faster_rcnn import Detections
@@ -115,7 +115,7 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset) -> None
         task.update(step, batch)
         numbers = task.last_metrics()
         assert numbers["loss"] == pytest.approx(float(total.detach()), rel=1e-7)
-        assert numbers["loss"] == pytest.approx(sum(numbers[name] for name in LOSSES), rel=1e-7)
+        assert numbers["loss"] == pytest.approx(sum(numbers[name] for name in LOSS_NAMES), rel=1e-7)
         assert numbers["learning_rate"] == pytest.approx(rate)
     assert step == 3
     task.close()
@@ -284,7 +284,7 @@ def shared(spec: DetectionSpec, scenes: Dataset, _folder: Path) -> dict[str, Any
     task = begun(spec, scenes)
     task.network.regions.score_thresh = 0.0  # keep all detections, because an untrained network gives low scores
     task.network.proposals._post_nms_top_n["testing"] = 20  # few proposals, to keep the test fast
-    found = results_after_two_updates(task, DetectionTraining._tested)
+    found = results_after_two_updates(task, DetectionTraining._score_test_split)
     assert found["numbers"]["ap50"] > 0
     return found
 

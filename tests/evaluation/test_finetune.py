@@ -27,7 +27,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.finetune import Finetuning, NearChanceError, batch_norm_momentum
-from harness.evaluation.labels import chance_score, check_classes
+from harness.evaluation.labels import chance_score, check_every_class_occurs
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import selection_metric
 from harness.models.norm import BatchNorm, update_running_stats
@@ -284,13 +284,13 @@ def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callabl
     stored = Beton(digits.beton_path("train"))
     own = listed(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
     with pytest.raises(DataError, match=r"the list own-10 has no image of 4 of the 10 classes \(5, 7, 8, \.\.\.\)"):
-        check_classes(own, "own-10")
-    check_classes(digits, "balanced-1")
+        check_every_class_occurs(own, "own-10")
+    check_every_class_occurs(digits, "balanced-1")
 
 
 def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a class counts as missing if it is marked as difficult in all images that show it."""
-    check_classes(voc, "train")
+    check_every_class_occurs(voc, "train")
     made = decode_labels
 
     def decode(content: bytes) -> Any:
@@ -301,7 +301,7 @@ def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch
     monkeypatch.setattr("harness.evaluation.labels.decode_labels", decode)
     named = ", ".join(voc.manifest.classes[number] for number in (1, 3))
     with pytest.raises(DataError, match=f"the list train has no image of 2 of the 5 classes \\({named}\\)"):
-        check_classes(voc, "train")
+        check_every_class_occurs(voc, "train")
 
 
 def scored(dataset: Dataset) -> int:
