@@ -298,7 +298,7 @@ def test_a_column_prints_the_field_that_it_names(
     found = build_table(_layout(table), paper_scale[table], {cell: [] for cell in paper_scale[table].cells})
     assert not [key for key in found.used_values if key[1] == column]
     laptop = expand_table(table, "laptop", 1)
-    assert build_table(_layout(table), laptop, {cell: [] for cell in laptop.cells}).used
+    assert build_table(_layout(table), laptop, {cell: [] for cell in laptop.cells}).used_values
 
 
 def _labels(table: str, column: str) -> dict[str, LabelValue]:
