@@ -114,9 +114,7 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[P
     """
     if cell.recipe not in context.recipes:
         recipe = read_experiment_file("recipes", cell.recipe, cell.recipe_where)
-        context.recipes[cell.recipe] = with_defaults(
-            inline_pretraining_views(LayeredConfig(recipe, drop=("expected", "about"))), PretrainSpec
-        )
+        context.recipes[cell.recipe] = with_defaults(inline_pretraining_views(LayeredConfig(recipe)), PretrainSpec)
     # this seed is only a placeholder, which the seeds of the table replace later
     placeholders = {"kind": "pretrain", "seed": 0}
 
@@ -190,9 +188,7 @@ def build_evaluation(cell: DeclaredCell, context: ExpansionContext) -> _ScaledEv
 
 def _build_evaluation_uncached(cell: DeclaredCell, context: ExpansionContext) -> _ScaledEvaluation:
     """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
-    unchanged = LayeredConfig(
-        read_experiment_file("evaluations", cell.evaluation_name, cell.evaluation_where), drop=("about",)
-    )
+    unchanged = LayeredConfig(read_experiment_file("evaluations", cell.evaluation_name, cell.evaluation_where))
     kind = next((name for name in EVALUATION_CONFIGS if unchanged.has("kind") and name == unchanged.get("kind")), None)
     if kind is None:
         problem = (
