@@ -20,7 +20,7 @@ def source() -> SourceDataset:
 
 
 def test_the_splits_match_the_recorded_id(source: SourceDataset) -> None:
-    """Check that the splits have the recorded hash `compute_split_id`, since changed splits would need new run keys."""
+    """Check that the splits have the recorded hash `split_id`, since changed splits would need new run keys."""
     facts = DATASETS["digits"]
     assert compute_split_id(source.splits) == facts.split_id
     for split, numbers in source.splits.items():
