@@ -333,13 +333,13 @@ def test_tables_can_name_own_datasets(
     assert main(["prepare", "mine", "--check"]) == main(["prepare"]) == 0
     assert "mine: your own images, 60 images, 3 classes; prepared" in capsys.readouterr().out
     del DATASETS["mine"]  # like a new process
-    members = [one for one in expand_table("mine", "laptop").members if one.cell != "untrained"]
+    replicates = [one for one in expand_table("mine", "laptop").replicates if one.cell != "untrained"]
     facts = DATASETS["mine"]
-    for spec in (spec for member in members for spec in member.specs.values()):
+    for spec in (spec for member in replicates for spec in member.specs.values()):
         assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
-    assert [member.evaluation.kind for member in members] == ["linear", "logistic", "choice"]
+    assert [member.evaluation.kind for member in replicates] == ["linear", "logistic", "choice"]
     machine = find_machine("cpu", "here")
-    write(members[0].subject, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
+    write(replicates[0].subject, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
     assert len(measured_speeds(runs, machine)) == 1
     del DATASETS["mine"]
     assert measured_speeds(runs, machine) == {}
