@@ -77,7 +77,7 @@ def test_a_killed_evaluation_gives_the_same_results(
     again = logistic_evaluation(digits, tmp_path / "cut", solver, told).score(seal)
     assert again.results == whole.results
     assert {**again.selection, "recorded_unix_s": 0} == {**whole.selection, "recorded_unix_s": 0}
-    assert solver.asked == [(1297, 1)] if recorded else [(1097, 4), (1297, 1)]
+    assert solver.asked == ([(1297, 1)] if recorded else [(1097, 4), (1297, 1)])
     assert sorted(told.reports) == [1, 2, 3, 4, 5]
 
 
