@@ -168,9 +168,8 @@ def main() -> int:
             shutil.copytree(ROOT / name, root / name, ignore=shutil.ignore_patterns("built"))
         if not (home / "mlflow.db").exists():
             generate(home, chosen.runs, chosen.points)
-        print(
-            f"{len(RunsFolder(home / 'runs').keys())} runs, {(home / 'mlflow.db').stat().st_size / 1e6:.0f} MB of MLflow"
-        )
+        runs = len(RunsFolder(home / "runs").keys())
+        print(f"{runs} runs, {(home / 'mlflow.db').stat().st_size / 1e6:.0f} MB of MLflow")
         built = set()
         uri = f"sqlite:///{home.resolve() / 'mlflow.db'}"
         if chosen.server:

@@ -335,9 +335,9 @@ def test_tables_can_name_own_datasets(
     del DATASETS["mine"]  # like a new process
     replicates = [one for one in expand_table("mine", "laptop").replicates if one.cell != "untrained"]
     facts = DATASETS["mine"]
-    for spec in (spec for member in replicates for spec in member.specs.values()):
+    for spec in (spec for replicate in replicates for spec in replicate.specs.values()):
         assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
-    assert [member.evaluation.kind for member in replicates] == ["linear", "logistic", "choice"]
+    assert [replicate.evaluation.kind for replicate in replicates] == ["linear", "logistic", "choice"]
     machine = find_machine("cpu", "here")
     write(replicates[0].subject, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
     assert len(measured_speeds(runs, machine)) == 1
