@@ -199,7 +199,7 @@ def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: T
     """Check that the `untrained` baseline has the initial weights of a pretraining with the same seed."""
     spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
     untrained = load_encoder(runs, write_spec(runs, spec)).state_dict()
-    started = initial_state(tiny[0]).online.encoder.state_dict()
+    started = initial_state(tiny[0]).method.encoder.state_dict()
     assert all(torch.equal(untrained[name], started[name]) for name in started)
 
 

@@ -95,7 +95,7 @@ def test_both_views_in_one_batch_equal_separate_batches(net: Net, views: list[Te
 
 
 def _work(rank: int, net: Net, views: list[Tensor]) -> dict[str, Any]:
-    calls = dict.fromkeys(("_gathered", "_summed"), 0)
+    calls = dict.fromkeys(("_all_gather", "_all_reduce"), 0)
     for name in calls:
         _count(name, calls)
     result: dict[str, Any] = {}
@@ -141,4 +141,4 @@ def test_two_processes_equal_one(net: Net, views: list[Tensor], shared: list[dic
 def test_each_layer_needs_one_collective_per_direction(net: Net, shared: list[dict[str, Found]]) -> None:
     """Check that each layer communicates only once in the forward pass and once in the backward pass, to save time."""
     layers = len(find_batch_norms(net))
-    assert [result["calls"] for result in shared] == [{"_gathered": layers, "_summed": layers}] * 2
+    assert [result["calls"] for result in shared] == [{"_all_gather": layers, "_all_reduce": layers}] * 2

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import ViewSpec
-from harness.training import batches
+from harness.training import batches, prefetch
 from harness.training.batches import BatchFeed, TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.prefetch import Prefetcher
@@ -108,7 +108,8 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     for name, answer in asked.items():
         monkeypatch.setattr(torch.cuda, name, answer)
     monkeypatch.setattr(Tensor, "record_stream", keep)
-    monkeypatch.setattr(batches, "has_streams", lambda _device: True)
+    for module in (batches, prefetch):
+        monkeypatch.setattr(module, "has_streams", lambda _device: True)
     return said
 
 
@@ -150,7 +151,7 @@ class Unfinished(BatchFeed[Tensor]):
 
     def close(self) -> None: ...
 
-    def _made(self, first: int, total: int) -> Iterator[Tensor]:
+    def _load(self, first: int, total: int) -> Iterator[Tensor]:
         for _ in range(first, total):
             yield torch.tensor(0 if self._late and self._log and self._log[-1] == "on side" else 1)
 

@@ -30,7 +30,7 @@ def test_five_updates_equal_the_release() -> None:
     """Check that five LARS updates equal those of the released code, for all kinds of parameters."""
     names = [key.split(":", 1)[1] for key in GOLDEN.files if key.startswith("lars_init:")]
     net = nn.ParameterList(torch.from_numpy(GOLDEN[f"lars_init:{name}"]).clone() for name in names)
-    optimizer = LARS(parameter_groups(net), lr=0.0, weight_decay=float(GOLDEN["lars_weight_decay"]))
+    optimizer = LARS(parameter_groups(list(net.parameters())), lr=0.0, weight_decay=float(GOLDEN["lars_weight_decay"]))
     for step, lr in enumerate(GOLDEN["lars_lr"]):
         for name, weight in zip(names, net, strict=True):
             weight.grad = torch.from_numpy(GOLDEN[f"lars_grad{step}:{name}"]).clone()
@@ -81,11 +81,11 @@ def test_a_restored_optimizer_continues_identically() -> None:
         optimizer.step()
 
     first, second = MLP(4, (8, 3)), MLP(4, (8, 3))
-    before = LARS(parameter_groups(first), lr=0.3, weight_decay=1e-2)
+    before = LARS(parameter_groups(list(first.parameters())), lr=0.3, weight_decay=1e-2)
     gradients = [[torch.randn_like(p) for p in first.parameters()] for _ in range(2)]
     step(first, before, gradients[0])
     second.load_state_dict(first.state_dict())
-    after = LARS(parameter_groups(second), lr=9.0, weight_decay=9.0)
+    after = LARS(parameter_groups(list(second.parameters())), lr=9.0, weight_decay=9.0)
     after.load_state_dict(copy.deepcopy(before.state_dict()))
     step(first, before, gradients[1])
     step(second, after, gradients[1])
@@ -96,7 +96,7 @@ def test_a_restored_optimizer_continues_identically() -> None:
 def test_groups_are_split_by_dimension() -> None:
     """Check that LARS adapts the learning rate of parameters with several dimensions, but not of norms and biases."""
     net, head = ResNet("resnet_tiny"), MLP(64, (16, 8))
-    adapted, plain = parameter_groups(net, head)
+    adapted, plain = parameter_groups([*net.parameters(), *head.parameters()])
     assert adapted["adapt"] is True
     assert plain["adapt"] is False
     assert all(p.ndim in (2, 4) for p in adapted["params"])
