@@ -245,7 +245,7 @@ def test_ranks_compute_separate_images(digits: Dataset, tmp_path: Path, monkeypa
     alone = kept(store(tmp_path / "alone", Counted(), digits), "valid")
     parts = []
     for rank in range(3):
-        monkeypatch.setattr(Ranks, "total", lambda _self, counts: counts)
+        monkeypatch.setattr(Ranks, "sum_counts", lambda _self, counts: counts)
         ranks = Ranks(BatchPlan(3, 1, 3, rank))
         counted = Counted()
         parts.append(store(tmp_path, counted, digits, ranks=ranks)._compute("valid"))

@@ -93,6 +93,6 @@ def test_two_ranks_give_the_metrics_of_one(monkeypatch: pytest.MonkeyPatch) -> N
     mine, other = DepthTally(CPU), DepthTally(CPU)
     mine.add(predicted[:1], depth[:1])
     other.add(predicted[1:], depth[1:])
-    monkeypatch.setattr(Ranks, "total", lambda _, sums: sums + other._sums)
+    monkeypatch.setattr(Ranks, "sum_counts", lambda _, sums: sums + other._sums)
     mine.gather(Ranks.split(1))
     assert mine.results() == pytest.approx(scored(predicted, depth), rel=1e-12)

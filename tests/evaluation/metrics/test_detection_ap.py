@@ -200,7 +200,7 @@ def test_two_ranks_give_the_score_of_one(monkeypatch: pytest.MonkeyPatch) -> Non
     for row in (0, 2):
         add(other, row, images[row])
     theirs = iter([other._scores, other._classes, other._verdicts, other._objects])
-    monkeypatch.setattr(Ranks, "total", lambda _, counts: counts + next(theirs))
+    monkeypatch.setattr(Ranks, "sum_counts", lambda _, counts: counts + next(theirs))
     mine.gather(Ranks.split(1))
     assert mine.results() == {"ap50": scored(images, 2)}
     assert 0 < scored(images, 2) < 100

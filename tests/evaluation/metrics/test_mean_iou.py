@@ -71,7 +71,7 @@ def test_the_order_of_images_and_the_ranks_have_no_effect(monkeypatch: pytest.Mo
     mine, other = IouTally(3, CPU), IouTally(3, CPU)
     mine.add(logits[:1], masks[:1])
     other.add(logits[1:], masks[1:])
-    monkeypatch.setattr(Ranks, "total", lambda _, counts: counts + other._pixels)
+    monkeypatch.setattr(Ranks, "sum_counts", lambda _, counts: counts + other._pixels)
     mine.gather(Ranks.split(1))
     assert mine.results() == tally.results()
 
