@@ -176,9 +176,9 @@ def main() -> int:
             from tests.support.programs.mlflow_server import MlflowServer  # noqa: PLC0415  # part of the tests
 
             uri = stack.enter_context(MlflowServer(Path(scratch), uri)).uri
-            seconds, busy, memory = timed("sync --verify", chosen.profile, home.resolve(), root, uri)
-            found["comparing every run"] = {"wall_s": seconds, "cpu_s": busy, "memory_gb": memory}
-            print(f"comparing every run with the server, which fills the cache: {seconds:.1f} s", flush=True)
+        seconds, busy, memory = timed("sync --verify", chosen.profile, home.resolve(), root, uri)
+        found["comparing every run"] = {"wall_s": seconds, "cpu_s": busy, "memory_gb": memory}
+        print(f"comparing every run with MLflow, which fills the cache: {seconds:.1f} s", flush=True)
         for goal in GOALS:
             if goal.forget:
                 forget(home)
