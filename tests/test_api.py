@@ -94,7 +94,9 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
     store = FeatureCache(tmp_path / "features", network, flowers, 32, Ranks.split(1), pytest.fail)
     store.prepare("valid")
     beton = Beton(flowers.beton_path("valid"))
-    photos = [Image.open(io.BytesIO(beton.image(int(position)).tobytes())) for position in flowers.positions("valid")]
+    photos = [
+        Image.open(io.BytesIO(beton.image_bytes(int(position)).tobytes())) for position in flowers.positions("valid")
+    ]
     assert len({photo.size for photo in photos}) > 1
     found = harness.load_encoder("table5b:byol", image_size=32).embed(photos)
     # the libraries that decode JPEG files may differ by 1 in the value of a pixel

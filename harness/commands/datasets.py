@@ -66,5 +66,5 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     for why in absent.values():
         print_warning(f"{why}; runs that need it are left out")
     runnable = plan.without_datasets(absent)
-    inventory.require_image_lists({(run.dataset, run.spec.image_list) for run in runnable.missing}, site.data)
+    inventory.require_image_lists({(run.dataset, run.spec.training_split) for run in runnable.missing}, site.data)
     return runnable

@@ -13,7 +13,7 @@ from harness.config.experiment_files import read_experiment_file
 from harness.config.layered_config import LayeredConfig
 from harness.config.profile import ProfileFile, SettingConversion, apply_profile
 from harness.config.table_file import EVALUATION_PREFIX, TableFile
-from harness.config.views import inline_evaluation_view, inline_pretraining_views
+from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -114,7 +114,7 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[P
     """
     if cell.recipe not in context.recipes:
         recipe = read_experiment_file("recipes", cell.recipe, cell.recipe_where)
-        context.recipes[cell.recipe] = with_defaults(inline_pretraining_views(LayeredConfig(recipe)), PretrainSpec)
+        context.recipes[cell.recipe] = with_defaults(resolve_pretraining_views(LayeredConfig(recipe)), PretrainSpec)
     # this seed is only a placeholder, which the seeds of the table replace later
     placeholders = {"kind": "pretrain", "seed": 0}
 
@@ -124,7 +124,7 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[P
     return _apply_changes_and_profile(
         context.recipes[cell.recipe],
         cell.recipe_changes,
-        inline_pretraining_views,
+        resolve_pretraining_views,
         build,
         context,
         ("pretrain", cell.recipe),
@@ -206,6 +206,6 @@ def _build_evaluation_uncached(cell: DeclaredCell, context: ExpansionContext) ->
 
     unchanged = with_defaults(unchanged, config_class)
     paper, scaled, tuned = _apply_changes_and_profile(
-        unchanged, cell.evaluation_changes, inline_evaluation_view, build, context, (kind, cell.evaluation_name)
+        unchanged, cell.evaluation_changes, resolve_evaluation_view, build, context, (kind, cell.evaluation_name)
     )
     return scaled, _replaced_settings(paper, scaled, tuned, EVALUATION_PREFIX)

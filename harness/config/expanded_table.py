@@ -70,7 +70,7 @@ class CellReplicate:
     @property
     def condition(self) -> tuple[Spec, ...]:
         """Return a value that is equal for runs that process images in the same way, even if their settings differ."""
-        return tuple(spec.condition() for spec in (self.subject, *self.candidates, self.evaluation))
+        return tuple(spec.effective_settings() for spec in (self.subject, *self.candidates, self.evaluation))
 
     @property
     def keys(self) -> tuple[str, ...]:

@@ -39,14 +39,14 @@ def read_views(name: str, where: str | None = None) -> YamlDocument:
     return _ExtendedDocument(chain[0].path, views, lines, chain)
 
 
-def inline_pretraining_views(config: LayeredConfig) -> LayeredConfig:
+def resolve_pretraining_views(config: LayeredConfig) -> LayeredConfig:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
     if config.has("data.views") and isinstance(name := config.get("data.views"), str):
         config.include("data.views", read_views(name, config.where("data.views")))
     return config
 
 
-def inline_evaluation_view(config: LayeredConfig) -> LayeredConfig:
+def resolve_evaluation_view(config: LayeredConfig) -> LayeredConfig:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
     if isinstance(text := config.get("data.view"), str):
         where = config.where("data.view")

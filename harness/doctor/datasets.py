@@ -35,7 +35,7 @@ def _check_dataset(title: str, name: str, plan: Plan, site: Site) -> CheckResult
 def _describe_dataset(name: str, plan: Plan, site: Site) -> str:
     """Describe a prepared dataset; raise DataError or ConfigError, with the remedy, if runs could not use it."""
     manifest = open_dataset(name, site.data).manifest
-    lists = {run.spec.image_list for run in plan.missing if run.dataset == name}
+    lists = {run.spec.training_split for run in plan.missing if run.dataset == name}
     require_image_lists({(name, split) for split in lists}, site.data)
     kind = (
         "stand-in" if name.endswith(STAND_IN_SUFFIX) else f"from {manifest.source}" if manifest.source else "built in"

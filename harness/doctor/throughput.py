@@ -55,7 +55,7 @@ def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
     requirements = [
         RequiredThroughput(
             dataset=run.dataset,
-            file=str(files[run.dataset].beton_path(run.spec.image_list)),
+            file=str(files[run.dataset].beton_path(run.spec.training_split)),
             image_size=run.cost.form.image_size,
             images_s=images_s,
             images_s_by_gpu={name: images_s * tflops / planned for name, tflops in speeds.items()},

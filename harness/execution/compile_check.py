@@ -40,7 +40,7 @@ TRIAL_UPDATES = 4
 # If an update changes almost nothing, the difference is divided by LEAST_ROUNDINGS times the rounding error instead.
 LEAST_ROUNDINGS = 100
 # Rounding errors have random directions, so they mostly cancel in sums. These quantities get a part of the tolerance.
-SUMS, SUMS_SHARE = ("loss", "length of the gradient", "running statistics"), 0.2
+SUMMED_QUANTITIES, SUM_TOLERANCE_FACTOR = ("loss", "length of the gradient", "running statistics"), 0.2
 
 # a function of a training's state and the number of the update; it executes the update and returns the loss
 UpdateFunction = Callable[[TrainingState, int], Tensor]
@@ -66,7 +66,10 @@ class CompileCheck:
     def agrees(self, precision: Precision) -> bool:
         """Return whether compiled and plain updates give similar enough results; a difference of NaN is too large."""
         limit = ROUNDING_TOLERANCES[precision]
-        return all(off <= limit * (SUMS_SHARE if name in SUMS else 1) for name, off in self.differences.items())
+        return all(
+            off <= limit * (SUM_TOLERANCE_FACTOR if name in SUMMED_QUANTITIES else 1)
+            for name, off in self.differences.items()
+        )
 
     @property
     def differences(self) -> dict[str, float]:

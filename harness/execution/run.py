@@ -151,7 +151,9 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     if isinstance(task.state.method, Supervised):
         results |= supervised_test_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
     environment = run.record.environment | {"compiled": compiled}
-    return replace(run.record, state="done", results=results, flags=task.flags(), cost=cost, environment=environment)
+    return replace(
+        run.record, state="done", results=results, flags=task.collapse_flags(), cost=cost, environment=environment
+    )
 
 
 def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:

@@ -35,7 +35,11 @@ class BYOL(Method):
         self.tau_base = spec.objective.tau_base
 
     def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
-        """Predict the target projection t of each view from the online projection z of the other view."""
+        """Predict the target projection t of each view from the online projection z of the other view.
+
+        `run_network` applies a network to each view, with batch statistics of that view alone. The dictionary beside
+        the loss is only for the learning curves.
+        """
         (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)  # y = f(view), z = g(y)
         p1, p2 = self.run_network(self.predictor, z1, z2)
         with torch.no_grad():
@@ -51,12 +55,13 @@ class BYOL(Method):
         return self.target.metrics()
 
     def loss_range(self) -> tuple[float, float]:
+        """Return the bounds of the sum of two regression losses; a run that leaves them has a mistake."""
         return 0.0, 8.0
 
 
-def regression_loss(p: Tensor, z: Tensor) -> Tensor:
-    """Return Equation 2: the mean over the batch of |p/|p| - z/|z||^2 = 2 - 2 cos(p, z), between 0 and 4."""
-    return (2 - 2 * (l2_normalize(p) * l2_normalize(z)).sum(1)).mean()
+def regression_loss(p: Tensor, t: Tensor) -> Tensor:
+    """Return Equation 2: the mean over the batch of |p/|p| - t/|t||^2 = 2 - 2 cos(p, t), between 0 and 4."""
+    return (2 - 2 * (l2_normalize(p) * l2_normalize(t)).sum(1)).mean()
 
 
 def l2_normalize(x: Tensor) -> Tensor:

@@ -66,7 +66,7 @@ class Spec:
         """Return the canonical form of a spec, which is equal for all specs that describe the same run."""
         return self
 
-    def condition(self) -> Spec:
+    def effective_settings(self) -> Spec:
         """Return a spec that is equal for two runs if they have the same seed and process images in the same way."""
         return self.canonical()
 
@@ -145,7 +145,7 @@ class RunSpec(Spec):
         return 0.0
 
     @property
-    def image_list(self) -> str:
+    def training_split(self) -> str:
         """Return the name of the split or list of images on which the run trains."""
         raise NotImplementedError
 
@@ -179,7 +179,7 @@ class EvaluationSpec(RunSpec):
     subject: str
     data: EvaluationData
 
-    def condition(self) -> Spec:
+    def effective_settings(self) -> Spec:
         return replace_settings(self, subject="").canonical()
 
     @property
@@ -187,7 +187,7 @@ class EvaluationSpec(RunSpec):
         return (self.subject,)
 
     @property
-    def image_list(self) -> str:
+    def training_split(self) -> str:
         return self.data.train
 
     def workload_shape(self, others: Mapping[str, Spec], image_size: int) -> WorkloadShape:

@@ -32,7 +32,7 @@ class ChoiceSpec(EvaluationSpec):
     candidates: tuple[str, ...]
     retrain: Literal["train+valid"] | None = neutral(None)
 
-    def condition(self) -> Spec:
+    def effective_settings(self) -> Spec:
         return replace_settings(self, subject="", candidates=())
 
     @property

@@ -72,7 +72,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
             view = view if adds else None
         return replace(self, data=replace(data, view=view))
 
-    def condition(self) -> Spec:
+    def effective_settings(self) -> Spec:
         data, view = self.data, self.data.view
         if view is not None:
             view = view.without_no_ops(data.image_size, DATASETS[data.dataset].grey)

@@ -190,7 +190,7 @@ class PretrainSpec(EncoderSpec, RunSpec):
         views = ViewPair(first=self.data.views.first.canonical(), second=self.data.views.second.canonical())
         return replace(self, objective=objective, model=model, data=replace(self.data, views=views))
 
-    def condition(self) -> Spec:
+    def effective_settings(self) -> Spec:
         size, grey = self.data.image_size, DATASETS[self.data.dataset].grey
         views = ViewPair(
             first=self.data.views.first.without_no_ops(size, grey),
@@ -215,7 +215,7 @@ class PretrainSpec(EncoderSpec, RunSpec):
         return self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split) / self.schedule.update_batch
 
     @property
-    def image_list(self) -> str:
+    def training_split(self) -> str:
         return self.data.split
 
     def for_rehearsal(self) -> Self:

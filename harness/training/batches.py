@@ -137,7 +137,7 @@ class ViewFeed(BatchFeed[TrainingBatch]):
         dataset: Dataset,
         ranks: Ranks,
     ) -> None:
-        split = spec.image_list
+        split = spec.training_split
         super().__init__(dataset.image_numbers(split), spec.seed, ranks)
         self._spec, self._view_specs, self._dataset, self._threads = spec, views, dataset, ranks.threads
         self._indices, size = dataset.positions(split), spec.data.image_size

@@ -69,7 +69,7 @@ class FinetuneTask(ABC, Generic[N]):
         assert self._last is not None, "metrics follow an update"
         self._first_updates.check()
         loss, outputs = self._last
-        return self.state.update_metrics(loss) | self.output_metrics(outputs)
+        return self.state.last_update_metrics(loss) | self.output_metrics(outputs)
 
     def state_dict(self) -> dict[str, Any]:
         return self.state.state_dict()

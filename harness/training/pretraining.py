@@ -56,7 +56,7 @@ def build_pretraining_state(
 
 
 class Pretraining:
-    """Trains the encoder that a spec describes; `results` and `flags` are final after the last update.
+    """Trains the encoder that a spec describes; `results` and `collapse_flags` are final after the last update.
 
     A self-supervised method can be observed in two ways. With `online_classifier`, a linear classifier is trained at
     the same time, and its accuracy is reported. `online_knn` returns the accuracies of nearest neighbours for an
@@ -75,7 +75,7 @@ class Pretraining:
         method_file: Path | None = None,
     ) -> None:
         self.spec, self.ranks = spec, ranks
-        images = len(dataset.image_numbers(spec.image_list))
+        images = len(dataset.image_numbers(spec.training_split))
         self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file)
         self.total, method = self.state.total, self.state.method
         self._feed = ViewFeed(spec, (spec.data.views.first, spec.data.views.second)[: method.views], dataset, ranks)
@@ -121,7 +121,7 @@ class Pretraining:
         assert self._last is not None, "metrics follow an update"
         self._first_updates.check()
         state, (loss, outputs) = self.state, self._last
-        metrics = state.update_metrics(loss)
+        metrics = state.last_update_metrics(loss)
         if "correct" in outputs:
             metrics["train_top1"] = self.ranks.percentage(outputs["correct"])
         if "projections" in outputs:
@@ -151,7 +151,7 @@ class Pretraining:
         means |= {name: float(total) / (self.total - self._sum_from) for name, total in self._sums.items()}
         return {f"{self.name}.{name}": mean for name, mean in means.items()}
 
-    def flags(self) -> dict[str, bool]:
+    def collapse_flags(self) -> dict[str, bool]:
         """Return whether the encoder has collapsed, which can be measured only for a method with projections."""
         if "spread" not in self.history[-1]:
             return {}

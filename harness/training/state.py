@@ -67,7 +67,7 @@ class TrainingState:
             self.method.joins_views = True
             norm.set_views_per_batch(self.method, self.method.views)
 
-    def update_metrics(self, loss: Tensor) -> dict[str, float]:
+    def last_update_metrics(self, loss: Tensor) -> dict[str, float]:
         """Return the metrics of the last update, given its loss in this process; raise Diverged if it is not finite."""
         metrics = {
             "loss": float(self.ranks.average(loss)),

@@ -32,12 +32,13 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
         losses.append(loss.detach())
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
 
-    for parameter_group in optimizer.param_groups:
-        parameter_group["lr"] = state.learning_rate(state.step) * parameter_group["multiplier"]
+    for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
+        part["lr"] = state.learning_rate(state.step) * part["multiplier"]
     optimizer.step()
 
-    # if all images of the update are in one group, all processes already have the same batch statistics
-    update_running_stats([method], across=ranks.world_group if ranks.plan.groups > 1 else None)
+    # Batch norm's running statistics move once per update, by the mean over the groups of all processes.
+    # If the whole update is a single group, the processes have shared their statistics already.
+    update_running_stats([method], across=None if ranks.plan.groups == 1 else ranks.world_group)
     method.after_update(state.step, state.total)
     state.step += 1
     return torch.stack(losses).mean(), {name: torch.cat([output[name] for output in outputs]) for name in outputs[0]}

@@ -76,7 +76,7 @@ def splits_by_content(dataset: Dataset) -> dict[str, set[tuple[bytes, str]]]:
     for split in SPLITS:
         beton, indices = Beton(dataset.beton_path(split)), dataset.positions(split)
         classes = [dataset.manifest.classes[label] for label in beton.labels[indices]]
-        found[split] = {(beton.image(at).tobytes(), name) for at, name in zip(indices, classes, strict=True)}
+        found[split] = {(beton.image_bytes(at).tobytes(), name) for at, name in zip(indices, classes, strict=True)}
     return found
 
 

@@ -156,7 +156,7 @@ def test_images_are_only_resized(spec: DetectionSpec, scenes: Dataset) -> None:
     difficult = 0
     for example in examples[:20]:
         at = int(np.searchsorted(file.indices, example.number))
-        jpeg = decode_jpeg(torch.from_numpy(file.image(at).copy()), mode=ImageReadMode.RGB)
+        jpeg = decode_jpeg(torch.from_numpy(file.image_bytes(at).copy()), mode=ImageReadMode.RGB)
         assert torch.equal(example.pixels, jpeg.permute(1, 2, 0))
         assert np.array_equal(example.objects.numpy(), decode_boxes(file.target(at)))
         difficult += int(example.objects[:, 5].sum())
@@ -255,7 +255,7 @@ def calibrated(scenes: Dataset) -> ResNet:
     """Return a random encoder whose batch norms have the statistics of some images, as after a pretraining."""
     torch.manual_seed(0)
     encoder, file = ResNet("resnet_tiny"), Beton(scenes.beton_path("train"))
-    images = [decode_jpeg(torch.from_numpy(file.image(at).copy()), mode=ImageReadMode.RGB) for at in range(32)]
+    images = [decode_jpeg(torch.from_numpy(file.image_bytes(at).copy()), mode=ImageReadMode.RGB) for at in range(32)]
     views = torch.stack([normalised(image[:, :60, :60].permute(1, 2, 0), scenes).float() for image in images])
     set_momentum(encoder, 1.0)
     encoder.train()(views)

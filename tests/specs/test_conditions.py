@@ -12,7 +12,7 @@ import torch
 from harness.config.expand import expand_table
 from harness.data.augmentation.augment import make_views_torch
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.filters import blur_taps
+from harness.data.augmentation.filters import blur_kernel_width
 from harness.data.augmentation.random_params import draw_view_params
 from harness.data.readers.digits import read_digits
 from harness.specs.pretraining import PretrainSpec
@@ -60,14 +60,14 @@ def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, cond
     views = {cell: views_of(spec, pixels) for cell, spec in specs.items()}
     for one, other in combinations(specs, 2):
         furthest = float((views[one] - views[other]).abs().max())
-        same = specs[one].condition() == specs[other].condition()
+        same = specs[one].effective_settings() == specs[other].effective_settings()
         assert same == (furthest < 1e-3), f"{one} and {other} are {furthest} apart"
-    assert len({spec.condition() for spec in specs.values()}) == conditions
+    assert len({spec.effective_settings() for spec in specs.values()}) == conditions
 
 
 def test_the_smallest_size_that_is_blurred() -> None:
     """Check the smallest size of images that are blurred: the first size at which the kernel exceeds one pixel."""
-    assert [size for size in range(1, 300) if blur_taps(size) > 1] == list(range(MIN_BLURRED_SIZE_PX, 300))
+    assert [size for size in range(1, 300) if blur_kernel_width(size) > 1] == list(range(MIN_BLURRED_SIZE_PX, 300))
 
 
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:

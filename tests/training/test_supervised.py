@@ -91,4 +91,4 @@ def test_diagnostics(task: Pretraining) -> None:
     assert task.results() == {
         f"pretrain.{name}": pytest.approx(sum(one[name] for one in reports[-5:]) / 5) for name in ("loss", "train_top1")
     }
-    assert task.flags() == {}
+    assert task.collapse_flags() == {}

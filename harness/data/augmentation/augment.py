@@ -17,7 +17,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from harness.core.devices import can_compile_kernels, copy_arrays_to_device
-from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_taps
+from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_kernel_width
 from harness.data.augmentation.random_params import ViewParams
 
 
@@ -50,7 +50,7 @@ def make_views_torch(
     `make_views_torch` is used on GPUs, and on CPUs where numba is not installed. Tests compare the float32 results of
     torch and numba with the result of `make_views_torch` in float64.
     """
-    taps = blur_taps(crops.shape[1])
+    taps = blur_kernel_width(crops.shape[1])
     blurred = np.flatnonzero(params.blur) if taps > 1 else np.zeros(0, np.int64)
     # if no image in the batch changes its colours, `jitter_and_grayscale` is not called, which avoids compiling it
     coloured = bool(params.jitter.any() or params.grayscale.any())

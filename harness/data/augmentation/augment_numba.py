@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_taps
+from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_kernel_width
 from harness.data.augmentation.random_params import ViewParams
 from harness.data.native import simd
 from harness.data.native.jit_cache import kernel
@@ -60,7 +60,7 @@ def make_views(
     strengths = np.stack([params.brightness, params.contrast, params.saturation, params.hue], axis=1).astype(np.float32)
     order = np.where(params.jitter[:, None], params.order, -1).astype(np.int64)
     switches = np.stack([params.grayscale, params.solarize], axis=1)
-    weights, radius = blur_weights(params, blur_taps(size))
+    weights, radius = blur_weights(params, blur_kernel_width(size))
     mean_and_scale = np.stack([np.asarray(mean), 1 / np.asarray(std)]).astype(np.float32)
 
     def part(share: slice) -> None:

@@ -8,6 +8,6 @@ BICUBIC_A = -0.5
 BICUBIC_TABLE_STEPS = 1024
 
 
-def blur_taps(size: int) -> int:
+def blur_kernel_width(size: int) -> int:
     """Return the width of the blur kernel in pixels: about a tenth of the image size, and 23 for 224 pixels."""
     return 2 * int(size / 20) + 1

@@ -20,11 +20,11 @@ from harness.data.storage.prepared_dataset import Dataset
 
 Integers = NDArray[np.int64]
 Floats = NDArray[np.float64]
-Example = TypeVar("Example")
+ExampleT = TypeVar("ExampleT")
 
 # A function that processes a loaded image. The arguments of a `Transform` function are the image's index in the
 # requested sequence, its number in the dataset, its pixels (H, W, 3) and its target.
-Transform = Callable[[int, int, Tensor, bytes], Example]
+Transform = Callable[[int, int, Tensor, bytes], ExampleT]
 
 _DENSE_KEY = 3  # part of the key of the random number generator; shuffling and views use other values
 
@@ -40,7 +40,7 @@ class DenseLoader:
     def __len__(self) -> int:
         return len(self.numbers)
 
-    def batches(self, order: Integers, batch: int, transform: Transform[Example]) -> Iterator[list[Example]]:
+    def batches(self, order: Integers, batch: int, transform: Transform[ExampleT]) -> Iterator[list[ExampleT]]:
         """Call `transform` for the images at the positions in `order`, and yield its results in batches.
 
         The last batch may be smaller. Several threads decode images and call `transform` for a few batches in advance.
@@ -56,7 +56,7 @@ class DenseLoader:
         """Stop the threads that decode images."""
         self._pool.shutdown(cancel_futures=True)
 
-    def _make(self, transform: Transform[Example], order: Integers, place: int) -> Example:
+    def _make(self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
         at = int(order[place])
         position = int(self._positions[at])
         self._beton.verify(self._positions[at : at + 1])

@@ -66,7 +66,7 @@ class TorchReader:
 
 def decode_image(beton: Beton, position: int) -> Tensor:
     """Return the pixels of an image as uint8 (H, W, 3); JPEG files are decoded with the exact DCT, which is slower."""
-    data = torch.from_numpy(beton.image(position).copy())
+    data = torch.from_numpy(beton.image_bytes(position).copy())
     if beton.encoding == "rgb":
         return data.view(int(beton.heights[position]), int(beton.widths[position]), 3)
     from torchvision.io import ImageReadMode, decode_jpeg  # noqa: PLC0415 - takes seconds, and few runs need it

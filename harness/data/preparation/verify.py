@@ -138,7 +138,7 @@ class DatasetVerifier:
     def _image_problem(self, beton: Beton, position: int) -> str | None:
         height, width = int(beton.heights[position]), int(beton.widths[position])
         problem = (
-            find_jpeg_problem(beton.image(position).tobytes(), height, width)
+            find_jpeg_problem(beton.image_bytes(position).tobytes(), height, width)
             if beton.encoding == ENCODINGS[0]
             else None
         )

@@ -111,7 +111,7 @@ class Beton:
         """Return whether all images have the same size."""
         return bool((self.heights == self.heights[0]).all() and (self.widths == self.widths[0]).all())
 
-    def image(self, position: int) -> Bytes:
+    def image_bytes(self, position: int) -> Bytes:
         """Return the bytes of an image without copying them: a JPEG file, or the pixels row by row."""
         return self.bytes[self.starts[position] : self.starts[position] + self.sizes[position]]
 
@@ -127,7 +127,7 @@ class Beton:
         """
         changed = []
         for position in positions[self._unverified[positions]].tolist():
-            image = zlib.crc32(self.image(position).data)
+            image = zlib.crc32(self.image_bytes(position).data)
             if zlib.crc32(self.target(position), image) == self._checksums[position]:
                 self._unverified[position] = False
             else:
@@ -147,7 +147,7 @@ class Beton:
         self.verify(order)
         out = np.empty((len(order), int(self.heights[0]), int(self.widths[0]), 3), np.uint8)
         for image, position in zip(out, order, strict=True):
-            image.reshape(-1)[:] = self.image(position)
+            image.reshape(-1)[:] = self.image_bytes(position)
         return out
 
     def _read(self, dtype: np.dtype, offset: int, count: int) -> NDArray:

@@ -46,7 +46,7 @@ class ConvexLoss(Protocol):
     def curvature(self, point: LossAtLogits, change: Tensor) -> float:
         """Return the second derivative of the loss in the direction `change` of the logits."""
 
-    def variance(self, point: LossAtLogits) -> Tensor:
+    def mean_hessian_diagonal(self, point: LossAtLogits) -> Tensor:
         """Return the second derivative with respect to the logit of each class, averaged over the images: (C,)."""
 
 
@@ -78,7 +78,7 @@ class SoftmaxLoss:
         first = point.probability * change
         return float((first * change).sum() - first.sum(1).square().sum())
 
-    def variance(self, point: LossAtLogits) -> Tensor:
+    def mean_hessian_diagonal(self, point: LossAtLogits) -> Tensor:
         return point.probability.mean(0) - point.probability.square().mean(0)
 
 
@@ -111,5 +111,5 @@ class SigmoidLoss:
     def curvature(self, point: LossAtLogits, change: Tensor) -> float:
         return float((point.probability * (1 - point.probability) * change.square()).sum())
 
-    def variance(self, point: LossAtLogits) -> Tensor:
+    def mean_hessian_diagonal(self, point: LossAtLogits) -> Tensor:
         return (point.probability * (1 - point.probability)).mean(0)

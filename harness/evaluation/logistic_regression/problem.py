@@ -55,7 +55,9 @@ class LogisticProblem:
         v_c is the mean curvature of the loss in the logit of class c. The estimate is exact for the parameters of a
         single class if the loss has the same curvature for all images.
         """
-        curvature = self.loss.variance(iterate.point).clamp_min(MIN_CURVATURE)[:, None] * self.features.squares
+        curvature = (
+            self.loss.mean_hessian_diagonal(iterate.point).clamp_min(MIN_CURVATURE)[:, None] * self.features.squares
+        )
         curvature[:, :-1] += strength
         return 1 / curvature
 

@@ -9,7 +9,7 @@ from harness.reporting.figures.figure_data import DataPoint, FigureData, PanelDa
 from harness.reporting.figures.learning_curves import CurveReader, LearningCurve
 from harness.reporting.figures.missing import summarise_missing
 from harness.reporting.layouts.figure_layout import CurveLayout, FigureLayout, PanelLayout, PointLayout, SeriesLayout
-from harness.reporting.tables.footer import describe_replacements, equal_cell_notes
+from harness.reporting.tables.footer import describe_replaced_settings, equal_cell_notes
 from harness.reporting.tables.row_labels import all_replacements
 from harness.reporting.tables.table import Side, Table
 
@@ -55,7 +55,7 @@ def _profile_notes(figure: FigureLayout, tables: Mapping[str, Table]) -> Iterato
     for name in figure.table_ids():
         cells = dict.fromkeys(reference.cell for reference in figure.cell_references() if reference.table == name)
         replacements = {cell: all_replacements(tables[name], cell) for cell in cells}
-        if replaced := describe_replacements(tables[name], replacements):
+        if replaced := describe_replaced_settings(tables[name], replacements):
             yield f"This profile uses other settings than the paper: {replaced}."
         yield from equal_cell_notes(tables[name], cells)
 

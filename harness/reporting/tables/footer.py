@@ -90,7 +90,7 @@ def _data_and_settings_notes(table: Table) -> Iterator[str]:
         yield "Our value is blank where the paper quotes other work or where there is no training to measure."
     if table.used_values:
         yield "(here X): this profile uses X instead of the paper's value."
-    if replaced := describe_replacements(
+    if replaced := describe_replaced_settings(
         table, {cell: replacements_without_column(table, cell) for cell in table.cells}
     ):
         yield f"{REPLACED_MARK} this profile uses other settings than the paper: {replaced}."
@@ -106,7 +106,7 @@ def _tuning_notes(table: Table) -> Iterator[str]:
         yield "The settings of this profile are untuned."
 
 
-def describe_replacements(table: Table, by_cell: Mapping[str, Sequence[tuple[str, str]]]) -> str:
+def describe_replaced_settings(table: Table, by_cell: Mapping[str, Sequence[tuple[str, str]]]) -> str:
     """List settings with their values, followed by the cells that have them; list equal settings only once."""
     cells: defaultdict[str, list[str]] = defaultdict(list)
     for cell, replaced in by_cell.items():

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.augmentation.filters import blur_taps
+from harness.data.augmentation.filters import blur_kernel_width
 from harness.data.augmentation.random_params import (
     ViewParams,
     centre_crop_params,
@@ -98,7 +98,7 @@ def test_blur_equals_the_released_code(taps: int) -> None:
 
 def test_the_blur_has_23_taps_at_224_pixels() -> None:
     """Check that the blur has the paper's kernel width of 23 pixels at size 224, and that it shrinks with the image."""
-    assert [blur_taps(size) for size in (224, 96, 32, 16)] == [23, 9, 3, 1]
+    assert [blur_kernel_width(size) for size in (224, 96, 32, 16)] == [23, 9, 3, 1]
 
 
 def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: ViewSpec) -> None:

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from harness.data.augmentation import augment
-from harness.data.augmentation.filters import blur_taps
+from harness.data.augmentation.filters import blur_kernel_width
 from harness.data.augmentation.random_params import JITTER_ORDERS, ViewParams, draw_view_params
 from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
@@ -35,7 +35,7 @@ def draws_of(view: ViewSpec, batch: int) -> ViewParams:
 def truth(crops: np.ndarray, draws: ViewParams) -> np.ndarray:
     """Return the expected views before normalisation, computed in float64 with one operation at a time."""
     x = torch.from_numpy(crops).permute(0, 3, 1, 2).double() / 255
-    taps = blur_taps(crops.shape[1])
+    taps = blur_kernel_width(crops.shape[1])
     for i in range(len(x)):
         one = x[i : i + 1]
         for number in draws.order[i] if draws.jitter[i] else ():

@@ -59,7 +59,7 @@ def test_images_come_in_order_with_their_masks(dataset: Dataset, scenes: DenseLo
     assert [place for place, *_ in found] == list(range(11))
     assert [number for _, number, *_ in found] == dataset.image_numbers("valid")[order].tolist()
     for _, number, pixels, target in found:
-        with Image.open(io.BytesIO(file.image(where[number]).tobytes())) as image:
+        with Image.open(io.BytesIO(file.image_bytes(where[number]).tobytes())) as image:
             expected = np.array(image.convert("RGB")).astype(int)
         assert pixels.shape == expected.shape
         assert np.abs(pixels.numpy().astype(int) - expected).max() <= 1

@@ -108,7 +108,9 @@ def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, mad
         numbers = sorted(number for part in split.split("+") for number in SPLITS[part])
         beton, indices = Beton(dataset.beton_path(split)), dataset.positions(split)
         assert dataset.image_numbers(split).tolist() == numbers
-        assert [beton.image(position).tobytes() for position in indices] == [owner.images[number] for number in numbers]
+        assert [beton.image_bytes(position).tobytes() for position in indices] == [
+            owner.images[number] for number in numbers
+        ]
         np.testing.assert_array_equal(beton.labels[indices], source.labels[numbers])
         np.testing.assert_array_equal(beton.indices[indices], numbers)
         shapes = [generate_picture(number % 2, number).shape[:2] for number in numbers]

@@ -53,7 +53,7 @@ def test_samples_are_read_back(
     beton = Beton(path)
     assert (len(beton), beton.encoding, beton.has_targets) == (count, "jpeg", any(one.target for one in wanted))
     for position, one in enumerate(wanted):
-        assert beton.image(position).tobytes() == one.image
+        assert beton.image_bytes(position).tobytes() == one.image
         assert beton.target(position) == one.target
         stored = (beton.labels, beton.indices, beton.heights, beton.widths)
         assert [int(each[position]) for each in stored] == [one.label, one.index, one.height, one.width]
@@ -101,7 +101,7 @@ def test_no_sample_crosses_the_end_of_a_page(tmp_path: Path, monkeypatch: pytest
     beton = Beton(tmp_path / "a.beton")
     ends = beton.starts + [len(one.image) + len(one.target) for one in wanted]
     np.testing.assert_array_equal(beton.starts // 4096, (ends - 1) // 4096)
-    assert [beton.image(position).tobytes() for position in range(300)] == [one.image for one in wanted]
+    assert [beton.image_bytes(position).tobytes() for position in range(300)] == [one.image for one in wanted]
 
 
 def test_a_sample_larger_than_a_page_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,7 +133,7 @@ def test_samples_can_be_written_in_any_order(tmp_path: Path) -> None:
     write_beton(tmp_path / "a.beton", "jpeg", shuffled, 30)
     beton = Beton(tmp_path / "a.beton")
     assert beton.indices.tolist() == [one.index for one in wanted]
-    assert [beton.image(place).tobytes() for place in range(30)] == [one.image for one in wanted]
+    assert [beton.image_bytes(place).tobytes() for place in range(30)] == [one.image for one in wanted]
     assert [beton.target(place) for place in range(30)] == [one.target for one in wanted]
 
 

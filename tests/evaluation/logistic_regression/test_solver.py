@@ -105,7 +105,7 @@ def test_derivatives_equal_autograd(flags: bool) -> None:
     torch.testing.assert_close(point.residual, residual)
     hessian = torch.autograd.functional.hessian(value, logits).view(200, 200)
     assert loss.curvature(point, change) == pytest.approx(float(change.flatten() @ hessian @ change.flatten()))
-    torch.testing.assert_close(loss.variance(point), hessian.diag().view(40, 5).mean(0))
+    torch.testing.assert_close(loss.mean_hessian_diagonal(point), hessian.diag().view(40, 5).mean(0))
 
 
 @settings(max_examples=25, deadline=None)
