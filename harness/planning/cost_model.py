@@ -39,8 +39,8 @@ class MachineSpeeds:
 class RunCost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
-    `Workload` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost `saved_hours`
-    more.
+    `Workload` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost
+    `saved_hours` more.
     """
 
     form: WorkloadShape

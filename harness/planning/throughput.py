@@ -19,13 +19,13 @@ from harness.tracking.spec_file import read_spec
 
 
 def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
-    """Return the speed of a machine for each `WorkloadShape`, which is a combination of kind of run, encoder and image size.
+    """Return the speed of a machine for each `WorkloadShape`, that is, kind of run, encoder and image size.
 
-    The speed is the number of operations of all finished runs with the same `WorkloadShape`, divided by their device time.
-    Device time includes reading images. If no run with the same `WorkloadShape` has finished, the speed that a rehearsal
-    measured is used. Without a rehearsal, the speed is that of the trial updates by which a run decides whether to
-    compile its networks. Records that are damaged, or whose operations cannot be counted, are skipped; the plan reports
-    damaged records elsewhere.
+    The speed is the number of operations of all finished runs with the same `WorkloadShape`, divided by their device
+    time. Device time includes reading images. If no run with the same `WorkloadShape` has finished, the speed that a
+    rehearsal measured is used. Without a rehearsal, the speed is that of the trial updates by which a run decides
+    whether to compile its networks. Records that are damaged, or whose operations cannot be counted, are skipped; the
+    plan reports damaged records elsewhere.
     """
     samples: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping

@@ -65,12 +65,12 @@ def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: AnswerC
 def test_the_database_is_killed_while_processes_write(postgres: PostgresServer, tmp_path: Path) -> None:
     """Check that no metric value is lost or duplicated if the database is killed while several processes write."""
     runs = RunsFolder(tmp_path / "runs")
-    told = run_writers(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
+    refusals = run_writers(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
     found = compare_with_mlflow(runs, postgres.uri)
     assert found.points > 1000
     assert len(runs.keys()) >= WRITERS
     assert (found.lost, found.doubled) == ({}, {})
-    assert all(one.refused for one in told), "each writer must have lost its connection"
+    assert all(refusals), "each writer must have lost its connection"
 
 
 @pytest.mark.soak  # the test above kills the database alone, and test_server.py the server
@@ -79,11 +79,11 @@ def test_database_and_server_are_killed_while_processes_write(empty: PostgresSer
     """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""
     runs = RunsFolder(tmp_path / "runs")
     with MlflowServer(tmp_path, empty.uri) as server:
-        told = run_writers(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
+        refusals = run_writers(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
         found = compare_with_mlflow(runs, empty.uri)
     assert found.points > 1000
     assert (found.lost, found.doubled) == ({}, {})
-    assert all(one.refused for one in told)
+    assert all(refusals)
 
 
 def test_a_dead_database_is_reported_at_once(

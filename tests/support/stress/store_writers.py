@@ -25,7 +25,7 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackedRun, TrackingError
+from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
 
 METRICS = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rate")
@@ -42,14 +42,6 @@ END_SECONDS = 120
 
 
 @dataclass(frozen=True)
-class WriterLog:
-    """The log of one writer: the duration of each `put` in seconds, and how often the store did not answer."""
-
-    puts: tuple[float, ...]
-    refused: int
-
-
-@dataclass(frozen=True)
 class AnswerCounts:
     """Two arrays that all processes share: for each writer, how often the store answered, and how often it did not."""
 
@@ -57,25 +49,11 @@ class AnswerCounts:
     refused: Any
 
 
-class TimedStore(MlflowStore):
-    """An MLflow store that records how long each call of `put` takes."""
-
-    def __init__(self, uri: str) -> None:
-        super().__init__(uri)
-        self.puts: list[float] = []
-
-    def put(self, *told: Any, **more: Any) -> TrackedRun:
-        began = time.monotonic()
-        stored = super().put(*told, **more)
-        self.puts.append(time.monotonic() - began)
-        return stored
-
-
 class Writer:
     """One of the processes that write to the store."""
 
     def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts) -> None:
-        self._runs, self._store = RunsFolder(folder), TimedStore(uri)
+        self._runs, self._store = RunsFolder(folder), MlflowStore(uri)
         self._number, self._counts = number, counts
         self._made = 0
 
@@ -117,11 +95,12 @@ class Writer:
         self._counts.answered[self._number] += 1
         return True
 
-    def send_the_rest(self) -> WriterLog:
+    def send_the_rest(self) -> int:
+        """Send all remaining data; return how often the store has not answered this writer."""
         ends = time.monotonic() + END_SECONDS
         while not self.send(self._keys(self._number)):
             assert time.monotonic() < ends, "the store has not come back in time"
-        return WriterLog(tuple(self._store.puts), self._counts.refused[self._number])
+        return int(self._counts.refused[self._number])
 
     def _latest_of_the_other(self) -> str:
         return max(self._keys(self._number ^ 1), default="none")
@@ -130,13 +109,13 @@ class Writer:
         return [path.parent.name for path in self._runs.path.glob(f"{number:04x}*/record.json")]
 
 
-def _write(uri: str, folder: Path, number: int, begin: Any, over: Event, told: Any, counts: AnswerCounts) -> None:
+def _write(uri: str, folder: Path, number: int, begin: Any, over: Event, queue: Any, counts: AnswerCounts) -> None:
     tempfile.tempdir = tempfile.mkdtemp(dir=folder.parent)  # MLflow puts its lock files into this folder
     writer = Writer(uri, folder, number, counts)
     begin.wait(START_SECONDS)
     while not over.is_set():
         writer.train(over)
-    told.put(writer.send_the_rest())
+    queue.put(writer.send_the_rest())
 
 
 def _start_writers(writers: int, uri: str, folder: Path, *shared: Any) -> None:
@@ -156,26 +135,29 @@ def _start_writers(writers: int, uri: str, folder: Path, *shared: Any) -> None:
     sys.exit(int(failed))
 
 
-def run_writers(uri: str, folder: Path, writers: int, meanwhile: Callable[[AnswerCounts], None]) -> list[WriterLog]:
-    """Let the writers report to the store at `uri` until `meanwhile` returns; return when all data has arrived."""
+def run_writers(uri: str, folder: Path, writers: int, meanwhile: Callable[[AnswerCounts], None]) -> list[int]:
+    """Let the writers report to the store at `uri` until `meanwhile` returns.
+
+    When all data has arrived, return for each writer how often the store has not answered it.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     context = get_context("spawn")
-    begin, over, told = context.Barrier(writers + 1), context.Event(), context.Queue()
+    begin, over, queue = context.Barrier(writers + 1), context.Event(), context.Queue()
     counts = AnswerCounts(context.Array("i", writers), context.Array("i", writers))
-    starter = context.Process(target=_start_writers, args=(writers, uri, folder, begin, over, told, counts))
+    starter = context.Process(target=_start_writers, args=(writers, uri, folder, begin, over, queue, counts))
     starter.start()
     try:
         begin.wait(START_SECONDS)
         meanwhile(counts)
         over.set()
         ends = time.monotonic() + END_SECONDS + 60
-        said: list[WriterLog] = []
-        while len(said) < writers:
+        refusals: list[int] = []
+        while len(refusals) < writers:
             assert time.monotonic() < ends, "a writer has not ended in time"
             assert not starter.exitcode, "a writer failed"
             with suppress(Empty):
-                said.append(told.get(timeout=1))
+                refusals.append(queue.get(timeout=1))
         starter.join(60)
     finally:
         starter.terminate()
-    return said
+    return refusals
