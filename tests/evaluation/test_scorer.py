@@ -70,7 +70,7 @@ class Simulated(Ranks):
 
     sums: Sums = field(default_factory=Sums)
 
-    def total(self, counts: Tensor) -> Tensor:
+    def sum_counts(self, counts: Tensor) -> Tensor:
         return self.sums.of(self.plan.rank, counts)
 
 
