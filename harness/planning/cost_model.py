@@ -70,20 +70,20 @@ def _count_encoder_cost(form: WorkloadShape) -> None:
     import torch  # noqa: PLC0415  # takes seconds, and is rarely needed
 
     from harness.interop.infer_architecture import build_imported_encoder  # noqa: PLC0415  # imports torch
-    from harness.models.pass_cost import count_activation_bytes, count_multiply_adds, count_recomputation_bytes  # noqa: PLC0415  # imports torch
+    from harness.models import pass_cost  # noqa: PLC0415  # imports torch
 
     encoder, _, width = form.encoder.rpartition("_x")
     shape, known = (3, form.image_size, form.image_size), read_network_costs().encoders.get(form.encoder)
     with torch.device("meta"):
         network = build_imported_encoder(encoder, int(width))
-    kept = count_activation_bytes(network, shape)
+    kept = pass_cost.count_activation_bytes(network, shape)
     read_network_costs().encoders[form.encoder] = EncoderCost(
         parameters=sum(parameter.numel() for parameter in network.parameters()),
         features=network.features,
-        recomputed=known.recomputed if known else count_recomputation_bytes(network, shape) / kept,
+        recomputed=known.recomputed if known else pass_cost.count_recomputation_bytes(network, shape) / kept,
         multiply_adds={
             **(known.multiply_adds if known else {}),
-            form.image_size: count_multiply_adds(network, (1, *shape)),
+            form.image_size: pass_cost.count_multiply_adds(network, (1, *shape)),
         },
         kept_bytes={**(known.kept_bytes if known else {}), form.image_size: kept},
     )

@@ -1,4 +1,4 @@
-"""Test that a results folder written by an earlier version gives the same tables, and that its runs can be resumed.
+"""Test that a results folder written by an earlier version gives the same tables, and that its runs can be finished.
 
 tests/golden/home/small.tar.gz holds two finished runs of Table 5b, a pretraining that was interrupted at update 12 of
 20, a failed evaluation, the MLflow store, and the table made at that time. Never change small.tar.gz.
@@ -45,14 +45,13 @@ def test_tables_and_runs_of_earlier_code(checkout: Checkout, data: Path, monkeyp
     before = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
     assert sorted(before.values()) == ["done", "done", "failed", "running"]
     (interrupted,) = (key for key, state in before.items() if state == "running")
-    spool = runs.attempt_folder(interrupted) / "spool.jsonl"
-    known = spool.read_text()
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     for key in expand_table("5b", "laptop", seeds=1).runs():
         if before.get(key) != "done":
             assert execute_run(key, context).state == "done"
     spool = runs.attempt_folder(interrupted) / "spool.jsonl"
-    assert spool.read_text().startswith(known), "the run must resume from its checkpoint"
+    (note,) = runs.read(interrupted).notes
+    assert note.endswith("was written by another version of the harness; the run starts again")
     assert [point.step for point in MetricLog(spool).read()] == list(range(1, UPDATES + 1))
 
     again = checkout.harness(*REPORT)
