@@ -220,7 +220,7 @@ def _count_finished(runs: Sequence[PlannedRun]) -> int:
 
 def _expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
     """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
-    return {form: plan.speeds.speed(form) for form in sorted({run.cost.form for run in plan.missing})}
+    return {form: plan.speeds.speed(form) for form in sorted({run.cost.shape for run in plan.missing})}
 
 
 def _speed_lines(plan: Plan) -> list[str]:

@@ -56,7 +56,7 @@ def required_throughput(plan: Plan, site: Site) -> RequiredThroughput | None:
         RequiredThroughput(
             dataset=run.dataset,
             file=str(files[run.dataset].beton_path(run.spec.training_split)),
-            image_size=run.cost.form.image_size,
+            image_size=run.cost.shape.image_size,
             images_s=images_s,
             images_s_by_gpu={name: images_s * tflops / planned for name, tflops in speeds.items()},
             copied=bool(site.scratch),

@@ -31,8 +31,8 @@ class MachineSpeeds:
     machine: Machine
     measured: Mapping[WorkloadShape, Speed] = field(default_factory=dict)
 
-    def speed(self, form: WorkloadShape) -> Speed:
-        return self.measured.get(form) or Speed(self.machine.assumed_tflops, 0)
+    def speed(self, shape: WorkloadShape) -> Speed:
+        return self.measured.get(shape) or Speed(self.machine.assumed_tflops, 0)
 
 
 @dataclass(frozen=True)
@@ -43,7 +43,7 @@ class RunCost:
     `saved_hours` more.
     """
 
-    form: WorkloadShape
+    shape: WorkloadShape
     flops: float
     device_hours: float
     temporary_bytes: int
@@ -62,7 +62,7 @@ def read_network_costs() -> CostTable:
     return document_to_dataclass(CostTable, read_yaml(project_root() / "experiments" / "costs.yaml"))
 
 
-def _count_encoder_cost(form: WorkloadShape) -> None:
+def _count_encoder_cost(shape: WorkloadShape) -> None:
     """Add an encoder at an image size to `costs()`, after counting the operations of the network with torch.
 
     experiments/costs.yaml lacks most imported encoders, and image sizes that only the user's own sweeps have.
@@ -72,20 +72,20 @@ def _count_encoder_cost(form: WorkloadShape) -> None:
     from harness.interop.infer_architecture import build_imported_encoder  # noqa: PLC0415  # imports torch
     from harness.models import pass_cost  # noqa: PLC0415  # imports torch
 
-    encoder, _, width = form.encoder.rpartition("_x")
-    shape, known = (3, form.image_size, form.image_size), read_network_costs().encoders.get(form.encoder)
+    encoder, _, width = shape.encoder.rpartition("_x")
+    image_shape, known = (3, shape.image_size, shape.image_size), read_network_costs().encoders.get(shape.encoder)
     with torch.device("meta"):
         network = build_imported_encoder(encoder, int(width))
-    kept = pass_cost.count_activation_bytes(network, shape)
-    read_network_costs().encoders[form.encoder] = EncoderCost(
+    kept = pass_cost.count_activation_bytes(network, image_shape)
+    read_network_costs().encoders[shape.encoder] = EncoderCost(
         parameters=sum(parameter.numel() for parameter in network.parameters()),
         features=network.features,
-        recomputed=known.recomputed if known else pass_cost.count_recomputation_bytes(network, shape) / kept,
+        recomputed=known.recomputed if known else pass_cost.count_recomputation_bytes(network, image_shape) / kept,
         multiply_adds={
             **(known.multiply_adds if known else {}),
-            form.image_size: pass_cost.count_multiply_adds(network, (1, *shape)),
+            shape.image_size: pass_cost.count_multiply_adds(network, (1, *image_shape)),
         },
-        kept_bytes={**(known.kept_bytes if known else {}), form.image_size: kept},
+        kept_bytes={**(known.kept_bytes if known else {}), shape.image_size: kept},
     )
 
 

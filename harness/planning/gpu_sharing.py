@@ -28,7 +28,7 @@ def is_small_run(run: PlannedRun, runs_by_key: Mapping[str, PlannedRun]) -> bool
     if run.spec.retrain_candidates:
         return all(is_small_run(runs_by_key[key], runs_by_key) for key in run.spec.retrain_candidates)
     if not run.spec.updates:
-        _, forward = read_network_costs().encoder_cost(run.cost.form)
+        _, forward = read_network_costs().encoder_cost(run.cost.shape)
         return INFERENCE_BATCH * 2.0 * forward < SMALL_PASS_FLOPS
     return run.cost.flops / run.spec.updates < SMALL_UPDATE_FLOPS
 
@@ -56,7 +56,7 @@ def with_gpu_sharing(plan: Plan, requested: float | None) -> Plan:
 
     def reprice(run: PlannedRun) -> PlannedRun:
         compute_hours, launch_hours = run.cost.device_hours, run.spec.updates * MIN_UPDATE_S / 3600
-        if compute_hours >= launch_hours or plan.speeds.speed(run.cost.form).runs:
+        if compute_hours >= launch_hours or plan.speeds.speed(run.cost.shape).runs:
             return run
         share = requested or (choose_gpu_share(plan, run, memory_gb) if is_small_run(run, runs_by_key) else 1.0)
         device_hours = max(compute_hours, share * launch_hours)

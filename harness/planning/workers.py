@@ -108,7 +108,7 @@ def _minimize_wall_time(
 
     similar = defaultdict[object, list[PlannedRun]](list)
     for run in todo:
-        similar[run.cost.form, tuple(counts[run.key])].append(run)
+        similar[run.cost.shape, tuple(counts[run.key])].append(run)
     groups = [[run.key for run in runs] for runs in similar.values()]
     options = [counts[keys[0]] for keys in groups]
     if math.prod(map(len, options)) * len(todo) <= MAX_SIMULATED_RUNS:

@@ -156,7 +156,7 @@ def test_cost_of_a_logistic_evaluation() -> None:
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
     fits = PASSES_PER_FIT * (45 * 120 + 150) * (2 * 64 * 5) * 2
     assert found.flops == pytest.approx(passes + fits, rel=1e-12)
-    assert found.form == WorkloadShape("logistic", "resnet_tiny_x1", 64)
+    assert found.shape == WorkloadShape("logistic", "resnet_tiny_x1", 64)
     assert found.disk_bytes == found.kept_bytes == 200 * 64 * 4, "only the cached features take disk space"
 
 
@@ -194,7 +194,7 @@ def test_measured_speeds_replace_assumed_ones() -> None:
     spec = pretraining("byol")
     form = WorkloadShape("pretrain", "resnet_tiny_x1", 16)
     assumed = estimate_cost(spec, {}, SCALE)
-    assert assumed.form == form
+    assert assumed.shape == form
     measured = estimate_cost(spec, {}, MachineSpeeds(MACHINE, {form: Speed(4.0, 3)}))
     assert measured == replace(assumed, device_hours=pytest.approx(assumed.device_hours / 2, rel=1e-12))
     for other in (form._replace(kind="linear"), form._replace(encoder="resnet_tiny_x2"), form._replace(image_size=32)):
@@ -295,10 +295,10 @@ def test_cost_of_a_segmentation() -> None:
     pass_flops = 2 * figure.multiply_adds[f"{one.crop}x{one.crop}"]
     found = estimate_cost(one, replicate.specs, SCALE)
     assert found.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 30), rel=1e-12)
-    assert found.form == WorkloadShape("segmentation", "resnet_tiny_x1", one.crop)
+    assert found.shape == WorkloadShape("segmentation", "resnet_tiny_x1", one.crop)
     chosen = estimate_cost(replicate.evaluation, replicate.specs, SCALE)
     assert chosen.flops == pytest.approx(pass_flops * (3 * one.steps * one.batch + 50), rel=1e-12)
-    assert chosen.form == WorkloadShape("choice", "resnet_tiny_x1", one.crop)
+    assert chosen.shape == WorkloadShape("choice", "resnet_tiny_x1", one.crop)
     assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
 
 

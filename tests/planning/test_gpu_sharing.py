@@ -24,5 +24,5 @@ def test_sharing_a_gpu_saves_only_idle_time(runs: RunsFolder, asked: float | Non
     cost, alone_hours = with_gpu_sharing(tiny, asked).runs[0].cost, (40 * 1297 / 128) * 0.005 / 3600
     assert (cost.device_hours, cost.saved_hours) == pytest.approx((share * alone_hours, (1 - share) * alone_hours))
     assert with_gpu_sharing(large, asked).runs == large.runs
-    measured = replace(tiny, speeds=replace(tiny.speeds, measured={cost.form: Speed(1.0, runs=1)}))
+    measured = replace(tiny, speeds=replace(tiny.speeds, measured={cost.shape: Speed(1.0, runs=1)}))
     assert with_gpu_sharing(measured, asked).runs[0] == tiny.runs[0]

@@ -155,7 +155,7 @@ def test_executed_runs_are_planned_at_the_time_they_took(
     scale = MachineSpeeds(cpu, measured_speeds(runs, cpu))
     subjects = {evaluation.subject: subject}
     for spec in (subject, evaluation):
-        assert scale.speed(estimate_cost(spec, subjects, scale).form).runs == 1
+        assert scale.speed(estimate_cost(spec, subjects, scale).shape).runs == 1
         assert estimate_cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
 
 

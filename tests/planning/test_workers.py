@@ -66,7 +66,7 @@ def test_the_choice_against_exhaustive_search(
     plan = planned(expand_table(table, "imagenet", seeds=1))
     forms = defaultdict[object, list[str]](list)
     for run in plan.missing:
-        forms[run.cost.form if run.kind == "pretrain" else run.kind].append(run.key)
+        forms[run.cost.shape if run.kind == "pretrain" else run.kind].append(run.key)
     fit = [fitting(plan, keys, gpus, memory_gb) for keys in forms.values()]
     if not all(fit):
         with pytest.raises(ConfigError, match="use more GPUs, or larger ones"):
