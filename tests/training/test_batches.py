@@ -168,7 +168,7 @@ def test_unfinished_batches_are_found(log: Log, late: bool) -> None:
 
 def test_batches_are_prepared_one_by_one_on_a_cpu(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that batches are prepared one after another on a device without CUDA streams."""
-    monkeypatch.setattr(batches, "has_streams", lambda _device: False)
+    monkeypatch.setattr(prefetch, "has_streams", lambda _device: False)
     ahead = Prefetcher(made(2, log), CPU)
     for (number,) in ahead:
         log.append(f"update {int(number)}")
