@@ -49,9 +49,9 @@ from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.optimizers import build_optimizer
+from harness.training.pretraining import build_pretraining_state
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import initial_state
 
 CUDA = torch.device("cuda", 0)
 CONVOLUTIONS = (torch.ops.aten.convolution, torch.ops.aten.convolution_backward)
@@ -277,7 +277,8 @@ class Reckoning(TorchDispatchMode):
 
 def fake_state(spec: PretrainSpec, mode: FakeTensorMode) -> TrainingState:
     """Return the state of a pretraining whose tensors have shapes but no data."""
-    state = initial_state(spec, images=1 << 20)
+    ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
+    state = build_pretraining_state(spec, images=1 << 20, classes=1000, ranks=ranks)
     for network in state.networks:
         leave_shapes(network, mode)
     state.optimizer = build_optimizer(spec.optimizer, state.method)
@@ -296,15 +297,14 @@ def leave_shapes(network: nn.Module, mode: FakeTensorMode) -> None:
 
 def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], int]:
     """Return the kernels of one process in an update, and how often the processes exchange data during the update."""
-    ranks = Ranks.join(spec.schedule.update_batch, spec.schedule.statistics_batch)
     mode = FakeTensorMode(allow_non_fake_inputs=True)
     state, reckoning = fake_state(spec, mode), Reckoning()
     if compiled:
         compile_networks(state, reckoning.backend())
-    shape = (ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
+    shape = (state.ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
     with mode, mock.patch("harness.core.devices.is_accelerator", return_value=True):
         views = [torch.empty(shape).contiguous(memory_format=torch.channels_last) for _ in range(2)]
-        groups = [(views[0], views[1])] * ranks.plan.groups_per_rank
+        groups = [(views[0], views[1])] * state.ranks.plan.groups_per_rank
         train_step(state, groups)
         reckoning.kernels, reckoning.collectives = [], 0
         with reckoning:
@@ -376,7 +376,7 @@ def main() -> None:
             print("|", " | ".join(map(str, line)), "|")
         return
     flops = sum(one.flops for one in kernels)
-    told: dict[str, Any] = {
+    counts: dict[str, Any] = {
         "kernels": len(kernels),
         "gigabytes": round(sum(one.bytes for one in kernels) / 1e9, 1),
         "teraflop": round(flops / 1e12, 2),
@@ -385,12 +385,12 @@ def main() -> None:
     }
     for name, gpu in GPUS.items():
         seconds = max(sum(one.seconds(gpu) for one in kernels), len(kernels) * LAUNCH)
-        told[name] = {
+        counts[name] = {
             "ms": round(1e3 * seconds, 1),
             "images_per_s": round(chosen.images / seconds),
             "of_peak": round(flops / seconds / gpu.peak_tflops["bf16"] / 1e12, 3),
         }
-    print(json.dumps(told) if chosen.json else "\n".join(f"{name:13} {value}" for name, value in told.items()))
+    print(json.dumps(counts) if chosen.json else "\n".join(f"{name:13} {value}" for name, value in counts.items()))
 
 
 if __name__ == "__main__":

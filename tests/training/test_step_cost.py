@@ -30,6 +30,7 @@ def reckoned(*options: str) -> dict[str, Any]:
     command = [sys.executable, "-W", "ignore", "bench/step_cost.py", "--json", *options]
     done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
+    print(options, done.stdout)
     found: dict[str, Any] = json.loads(done.stdout)
     return found
 
