@@ -302,7 +302,7 @@ def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], 
     if compiled:
         compile_networks(state, reckoning.backend())
     shape = (state.ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
-    with mode, mock.patch("harness.core.devices.is_accelerator", return_value=True):
+    with mode, mock.patch("harness.training.lars.is_accelerator", return_value=True):
         views = [torch.empty(shape).contiguous(memory_format=torch.channels_last) for _ in range(2)]
         groups = [(views[0], views[1])] * state.ranks.plan.groups_per_rank
         train_step(state, groups)
