@@ -123,7 +123,8 @@ def test_a_second_process_uses_the_cached_code(tmp_path: Path) -> None:
     image.write_bytes(WHOLE)
     code = (
         "import pathlib, sys; from harness.data.native import turbojpeg as t;"
-        "print(int(t.decode_rgb(pathlib.Path(sys.argv[1]).read_bytes()).sum()), sum(t.decode.stats.cache_misses.values()))"
+        "pixels = t.decode_rgb(pathlib.Path(sys.argv[1]).read_bytes());"
+        "print(int(pixels.sum()), sum(t.decode.stats.cache_misses.values()))"
     )
     environment = {**os.environ, "NUMBA_CACHE_DIR": str(tmp_path / "cache")}
     first, second = (
