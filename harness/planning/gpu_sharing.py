@@ -18,7 +18,7 @@ SMALL_UPDATE_FLOPS = 1e12
 # fitting classifiers.
 SMALL_PASS_FLOPS = 3e12
 GPU_SHARES = (0.25, 0.5, 1.0)  # fractions of a GPU; a small run gets the smallest one with enough memory
-# ASSUMED: the least time of an update on a GPU. `bench/step_cost.py` counts 1,221 kernels in a compiled update of a
+# ASSUMED: the least time of an update on a GPU. `bench/step_cost.py` counts 1,216 kernels in a compiled update of a
 # ResNet-50, and assumes 4 microseconds for launching each. Smaller networks have fewer, and uncompiled ones more.
 MIN_UPDATE_S = 0.005
 
