@@ -1,1 +1,1 @@
-"""What all other packages may use: errors, atomic writes, redaction, signals, and safe ways to read files."""
+"""Provide what all other packages use: errors, atomic writes, redaction, signals, and safe ways to read files."""

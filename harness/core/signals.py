@@ -27,9 +27,8 @@ GRACE_SECONDS = 25.0
 # A second signal within this many seconds is a duplicate. `timeout` signals a process and then its whole group, and
 # some schedulers repeat SIGTERM after a second.
 DUPLICATE_SIGNAL_SECONDS = 2.0
-SIGNAL_EXIT_BASE = (
-    128  # the exit code of a process that was ended by a signal is this number plus the number of the signal
-)
+# the exit code of a process that was ended by a signal is this number plus the number of the signal
+SIGNAL_EXIT_BASE = 128
 
 
 class StopSignal:

@@ -23,9 +23,8 @@ from harness.core.check_result import CheckResult, fail_result, ok_result, warn_
 
 SMALL_FILE_WRITES = 5  # how many times a small file is written and read
 SLOW_WRITE_S = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s
-MAX_CLOCK_SKEW_S = (
-    2.0  # largest accepted difference in seconds between the clock of the storage and the clock of the node
-)
+# largest accepted difference in seconds between the clock of the storage and the clock of the node
+MAX_CLOCK_SKEW_S = 2.0
 STORAGE_REMEDY = "check with `stat` whether the storage of the folder responds"
 TOKEN_FILE, CONTESTED_FILE = "token.json", "first"
 

@@ -25,9 +25,8 @@ from harness.models.tensor_files import tensors_sha256
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged
 
-PREPROCESSING_VERSION = (
-    1  # version of the image preprocessing; increase it whenever a change of the code changes features
-)
+# version of the image preprocessing; increase it whenever a change of the code changes features
+PREPROCESSING_VERSION = 1
 FEATURE_BATCH = 256
 
 

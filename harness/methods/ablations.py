@@ -20,9 +20,8 @@ from harness.methods.optimal_predictor import least_squares_prediction
 from harness.models.heads import EncoderWithProjector, build_predictor
 from harness.specs.pretraining import PretrainSpec
 
-VARIANCE_EPSILON = (
-    1e-5  # this number is added to variances, as in the networks' batch norm; the paper does not mention it
-)
+# this number is added to variances, as in the networks' batch norm; the paper does not mention it
+VARIANCE_EPSILON = 1e-5
 
 
 class Ablation(Method):

@@ -1,4 +1,4 @@
-"""What every method has in common: it owns its networks, says what its loss is, and what happens after an update."""
+"""Define a method: it owns its networks, and says what its loss is and what happens after an update."""
 
 from __future__ import annotations
 

@@ -23,9 +23,8 @@ STAND_IN_CLASSES = 5
 STAND_IN_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
 LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
 MANIFEST = "manifest.json"
-OWN_SPLIT_PREFIX = (
-    "content-"  # the `split_id` of a user's own dataset is this text and a hash of all images, labels and splits
-)
+# the `split_id` of a user's own dataset is this text and a hash of all images, labels and splits
+OWN_SPLIT_PREFIX = "content-"
 
 # What the label of an image is: a class, a flag for each class, boxes, or for each pixel a class or a depth in metres.
 RecordType = Literal["class", "labels", "boxes", "mask", "depth"]

@@ -1,4 +1,4 @@
-"""What the evaluations have in common that train the encoder on labels, together with new layers."""
+"""Train an encoder on labels together with new layers, for fine-tuning and the dense evaluations."""
 
 from __future__ import annotations
 

@@ -50,9 +50,8 @@ class InverseHessian:
         return product
 
 
-RELATIVE_GAP = (
-    1e-8  # a fit has converged when half its squared Newton decrement is below this fraction of the objective
-)
+# a fit has converged when half its squared Newton decrement is below this fraction of the objective
+RELATIVE_GAP = 1e-8
 HISTORY_STEPS = 10  # number of steps from which L-BFGS estimates the curvature
 SLOPE_FRACTION = 0.1  # a line search ends when the slope has fallen to this fraction of its initial value
 ROUNDING_TOLERANCE = 1e-12  # an increase of the objective by less than this fraction is treated as a rounding error
