@@ -12,6 +12,7 @@ import hashlib
 from functools import cache
 from pathlib import Path
 
+from harness.core.paths import PACKAGE_FOLDER
 from harness.tracking.record import FINISHED_STATES, Record
 
 # `execution` and all packages that it imports, except `tracking`, which only stores results
@@ -32,7 +33,7 @@ HASHED_PACKAGES = (
 @cache
 def code_digest() -> str:
     """Return the digest of the installed code."""
-    return hash_sources(Path(__file__).parents[1])
+    return hash_sources(PACKAGE_FOLDER)
 
 
 def code_has_changed(record: Record) -> bool:
