@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 
 from harness.commands.planning import plan_all_tables
@@ -27,6 +27,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.run_key import to_json_value
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import Record
+from harness.tracking.record_file import add_checksum
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sync import sync_runs
 
@@ -104,7 +105,7 @@ def generate(home: Path, number: int, points: int) -> None:
     for record in records(number):
         folder = runs.attempt_folder(record.key)
         folder.mkdir(parents=True)
-        (folder / "record.json").write_text(json.dumps(asdict(record), indent=1, sort_keys=True))
+        (folder / "record.json").write_text(json.dumps(add_checksum(record), indent=1, sort_keys=True))
         draw = random.Random(record.key)
         lines = [json.dumps(_point(step, draw.random())) for step in range(1, points + 1)]
         (folder / "spool.jsonl").write_text("\n".join(lines) + "\n")

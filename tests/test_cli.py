@@ -143,7 +143,7 @@ def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
         assert main([verb, "5b"]) == 0
         told, complaint = capsys.readouterr()
         assert f"{path} is not a valid record" in complaint
-        assert "delete its folder" in complaint
+        assert "delete this file" in complaint
         assert "Table 5b" in told or "unreadable" in told
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from pathlib import Path
 
 import torch
@@ -22,6 +23,7 @@ from harness.execution.run import DiskFullError, execute_run
 from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import KEY_LENGTH
 from harness.tracking.attempt import RunBusyError, find_busy_attempts
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
@@ -30,6 +32,7 @@ from harness.training.loop import DeviceFullError, Stopped
 from harness.training.precision import prepare_device, run_precision
 
 MAX_SPEC_BYTES = 1_000_000  # the largest allowed size of a spec file in bytes; real specs are much smaller
+_RUN_FOLDER = re.compile(rf"/runs/[0-9a-f]{{{KEY_LENGTH}}}$")
 
 
 def train_spec_file(spec: Path, device: str, threads: int, home: Path, data: Path | None) -> int:
@@ -44,6 +47,8 @@ def train_spec_file(spec: Path, device: str, threads: int, home: Path, data: Pat
     # the file cannot be read, is too large, or is not valid JSON or a valid spec
     except (OSError, ValueError) as error:
         raise ConfigError(f"{spec}: {error}") from None
+    if spec.name == "spec.json" and _RUN_FOLDER.search(str(folder := spec.resolve().parent)):
+        parsed = read_spec(RunsFolder(folder.parent), folder.name)  # the key shows whether the file has changed
     if isinstance(parsed, PretrainSpec) and parsed.objective.method is not None:
         read_method_copy(spec.with_name(METHOD_COPY_NAME), parsed.objective.method.sha256)
     runs = RunsFolder(home.resolve() / "runs")

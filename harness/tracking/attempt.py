@@ -21,7 +21,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 
 from harness.core.atomic_write import (
@@ -34,6 +34,7 @@ from harness.core.atomic_write import (
 )
 from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.record import FINISHED_STATES, Record
+from harness.tracking.record_file import add_checksum
 from harness.tracking.runs_folder import RECORD_FILE, STARTED_FILE, RunsFolder, attempt_number
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that
@@ -66,7 +67,7 @@ class Attempt:
 
     def end(self, record: Record) -> None:
         """Write the final record; if another process has taken over the run, write nothing and raise TakenOverError."""
-        if not create_json_once(self.folder / RECORD_FILE, asdict(record)):
+        if not create_json_once(self.folder / RECORD_FILE, add_checksum(record)):
             raise self._lost()
 
     def release(self) -> None:
@@ -103,7 +104,7 @@ def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None],
         if continues:
             _inherit_files(previous_folder, prepared)
         write_lease(prepared)
-        write_json(prepared / STARTED_FILE, asdict(record))
+        write_json(prepared / STARTED_FILE, add_checksum(record))
         if not _rename_once(prepared, folder) or runs.attempt_folder(key) != folder:
             return None
     finally:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -13,6 +12,7 @@ from harness.core.atomic_write import stale_temporary_files
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.lease import find_abandoned, is_abandoned
 from harness.tracking.record import Record, RecordError
+from harness.tracking.record_file import read_record_file
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RECORD_FILE, RunsFolder, last_attempt_folder
 
 
@@ -136,11 +136,10 @@ def _finished_once(folder: Path) -> bool:
 def _record_field(folder: Path, field: str) -> object:
     """Return a field of a folder's record, None if there is no record, or "unreadable" if the record is damaged."""
     try:
-        return json.loads((folder / RECORD_FILE).read_bytes())[field]
-    except FileNotFoundError:
-        return None
-    except (LookupError, RecursionError, TypeError, ValueError):
+        record = read_record_file(folder / RECORD_FILE)
+    except RecordError:
         return "unreadable"
+    return None if record is None else getattr(record, field)
 
 
 def _garbage_in_run(run_folder: Path, record: Record | None, awaited: bool) -> Iterator[Garbage]:

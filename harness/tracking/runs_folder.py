@@ -14,12 +14,11 @@ import json
 import os
 import re
 from collections.abc import Callable, Iterable
-from dataclasses import asdict
 from pathlib import Path
 
 from harness.core.atomic_write import write_json
-from harness.core.from_dict import from_dict
 from harness.tracking.record import Record, RecordError, permission_message
+from harness.tracking.record_file import add_checksum, read_record_file
 
 _KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 # The following constants are names of files and folders.
@@ -71,17 +70,8 @@ class RunsFolder:
     def read(self, key: str) -> Record | None:
         """Return the record of a run, or None if the run was never started."""
         path = self.record_file(key)
-        try:
-            raw = path.read_bytes()
-        except FileNotFoundError:
-            return None
-        except PermissionError:
-            raise RecordError(permission_message(path)) from None
-        try:
-            record = from_dict(Record, json.loads(raw))
-        except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
-            raise RecordError(f"{path} is not a valid record ({error}); delete its folder to run it again") from None
-        if record.key != key:
+        record = read_record_file(path)
+        if record is not None and record.key != key:
             raise RecordError(f"{path} is the record of {record.key}; delete its folder to run {key} again")
         return record
 
@@ -103,12 +93,12 @@ class RunsFolder:
             except OSError as error:  # shared storage fails now and then
                 warn(f"{path} cannot be read at the moment ({error.strerror}); its run is left out")
             except (LookupError, RecursionError, TypeError, ValueError):
-                warn(f"{path} is not a valid record; delete its folder to run it again")
+                warn(f"{path} is not a valid record; delete this file to run it again")
         return times
 
     def write(self, record: Record) -> None:
         """Write the record of a run on which no process works: an imported encoder, or a discarded run."""
-        write_json(self.attempt_folder(record.key) / RECORD_FILE, asdict(record))
+        write_json(self.attempt_folder(record.key) / RECORD_FILE, add_checksum(record))
 
     def keys(self) -> list[str]:
         """Return the keys of all runs that were started, except those that this user may not read."""

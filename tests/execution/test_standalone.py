@@ -135,3 +135,11 @@ def test_notes_cannot_control_the_terminal(
     write(tiny[0], "done", notes=("\x1b[2J\ndone",))
     assert train_spec_file(written(tiny[0], tmp_path), "cpu", 1, tmp_path, None) == 0
     assert "note: \\x1b[2J\\ndone\n" in capsys.readouterr().out
+
+
+def test_a_damaged_spec_in_the_folder_of_a_run(tiny: Tiny, data: Path, tmp_path: Path) -> None:
+    """Check that a changed runs/KEY/spec.json is not taken for the spec of a new run, as a person's own file is."""
+    folder = tmp_path / "runs" / run_key(tiny[0])
+    folder.mkdir(parents=True)
+    with pytest.raises(ConfigError, match=r"spec\.json is damaged"):
+        train_spec_file(written(replace(tiny[0], seed=1), folder), "cpu", 1, tmp_path, data)

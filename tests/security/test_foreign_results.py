@@ -81,7 +81,5 @@ def test_an_invalid_record_is_reported_with_its_run(tmp_path: Path) -> None:
     path.parent.mkdir()
     for content in ("[" * 500_000, '{"key": ' + "9" * 100_000 + "}", "3", '{"key": 3}'):
         path.write_text(content)
-        with pytest.raises(
-            RecordError, match=r"record\.json is not a valid record .*delete its folder to run it again"
-        ):
+        with pytest.raises(RecordError, match=r"record\.json is not a valid record .*delete this file to run it again"):
             runs.read(KEY)

@@ -55,7 +55,7 @@ def test_a_damaged_record_is_named(runs: RunsFolder, content: bytes) -> None:
     path.parent.mkdir(parents=True)
     path.write_bytes(content)
     with pytest.raises(
-        RecordError, match=r"record.json is not a valid record .*; delete its folder to run it again"
+        RecordError, match=r"record.json is not a valid record .*delete this file to run it again"
     ) as caught:
         runs.read("0" * 16)
     assert str(path) in str(caught.value)
