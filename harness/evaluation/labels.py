@@ -19,13 +19,13 @@ def chance_score(dataset: Dataset, split: str) -> float:
     """
     if dataset.facts.record == "class":
         return 100 / dataset.classes
-    flags = _read_flags(dataset, split)
+    flags = read_flags(dataset, split)
     return 100 * float((flags == PRESENT).sum() / (flags != DIFFICULT).sum())
 
 
 def check_every_class_occurs(dataset: Dataset, split: str) -> None:
     """Raise DataError if a class has no training images, because a classifier could never learn it."""
-    absent = np.setdiff1d(np.arange(dataset.classes), _present_classes(dataset, split))
+    absent = np.setdiff1d(np.arange(dataset.classes), present_classes(dataset, split))
     if absent.size:
         first = ", ".join(dataset.manifest.classes[number] for number in absent[:3])
         raise DataError(
@@ -34,14 +34,14 @@ def check_every_class_occurs(dataset: Dataset, split: str) -> None:
         )
 
 
-def _present_classes(dataset: Dataset, split: str) -> NDArray[np.int64]:
+def present_classes(dataset: Dataset, split: str) -> NDArray[np.int64]:
     """Return the class of each image in a split; if images may have several classes, return all classes that occur."""
     if dataset.facts.record != "labels":
         return Beton(dataset.beton_path(split)).labels[dataset.positions(split)]
-    return np.flatnonzero((_read_flags(dataset, split) == PRESENT).any(0))
+    return np.flatnonzero((read_flags(dataset, split) == PRESENT).any(0))
 
 
-def _read_flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
+def read_flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
     """Return which classes each image of a split shows, as flags (images, classes)."""
     file, positions = Beton(dataset.beton_path(split)), dataset.positions(split)
     file.verify(positions)

@@ -16,8 +16,10 @@ import torch
 
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.grid_edge import flag_grid_edge
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, ScoredTask
+from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.context import RunContext
 from harness.execution.local_copies import open_run_dataset
 from harness.execution.rehearsal import RehearsalObserver
@@ -57,10 +59,14 @@ class ActiveRun:
         return open_run_dataset(self.spec.data.dataset, self.context, self.observer)
 
     @cached_property
+    def training_spec(self) -> RunSpec:
+        """Return the spec with the settings of the training; if a choice trains again, that of a candidate."""
+        return self.spec.training_spec({key: read_spec(self.runs, key) for key in self.spec.retrain_candidates[:1]})
+
+    @cached_property
     def ranks(self) -> Ranks:
         """Return which part of each update this process computes."""
-        trained = self.spec.training_spec({key: read_spec(self.runs, key) for key in self.spec.retrain_candidates[:1]})
-        return assign_ranks(trained, self.context)
+        return assign_ranks(self.training_spec, self.context)
 
     def start_training(self, task: loop.Task) -> loop.Training:
         """Prepare the training of a task, which continues from the latest checkpoint in the run's folder.
@@ -96,7 +102,12 @@ class ActiveRun:
     def done_record(self, scores: EvaluationResult, cost: dict[str, float]) -> Record:
         """Return the final record of an evaluation that has succeeded."""
         selection = dict(scores.selection)
-        return replace(self.record, state="done", results=scores.results, selection=selection, cost=cost)
+        record = replace(self.record, state="done", results=scores.results, selection=selection, cost=cost)
+        if self.spec.is_candidate:  # tables show the scores of the choice among the candidates
+            return record
+        shown = record.held_out_score | record.results
+        trivial = flag_trivial_scores(shown, self.training_spec, self.dataset, self.context.threads)
+        return replace(record, flags=trivial | flag_grid_edge(selection))
 
     def diverged_record(self, divergence: Diverged) -> Record:
         """Return the final record of a run whose loss is no longer finite."""

@@ -19,6 +19,7 @@ from harness.config.method_file import METHOD_COPY_NAME
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.evaluation.online_knn import build_online_knn
 from harness.evaluation.scorer import Scorer, supervised_test_accuracy
+from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.companions import start_companion
 from harness.execution.compile_check import compile_if_verified
@@ -147,13 +148,13 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / "encoder.safetensors")
-    results = task.results()
+    results, flags = task.results(), task.collapse_flags()
     if isinstance(task.state.method, Supervised):
-        results |= supervised_test_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
+        accuracy = supervised_test_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
+        results |= accuracy
+        flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
     environment = run.record.environment | {"compiled": compiled}
-    return replace(
-        run.record, state="done", results=results, flags=task.collapse_flags(), cost=cost, environment=environment
-    )
+    return replace(run.record, state="done", results=results, flags=flags, cost=cost, environment=environment)
 
 
 def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:

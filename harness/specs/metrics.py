@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+GRID_EDGE_FLAG = "grid_edge"  # the flag of an evaluation that has chosen the smallest or largest value of a grid
+
 
 @dataclass(frozen=True)
 class Metric:
@@ -42,6 +44,11 @@ def held_out_name(metric: str) -> str:
     """Return the name that a metric has on the held-out split: `semi.valid.top1` for `semi.top1`."""
     evaluation, _, what = metric.partition(".")
     return f"{evaluation}.valid.{what}"
+
+
+def trivial_flag(metric: str) -> str:
+    """Return the name of the flag by which a run records that a score is no better than the trivial baseline."""
+    return f"trivial.{metric}"
 
 
 def with_held_out(*metrics: Metric) -> tuple[Metric, ...]:

@@ -1,0 +1,91 @@
+"""Compute what a task gives without looking at the image, and flag the scores of a run that are no better.
+
+The trivial baseline gives the same answer for every image: the most frequent classes, the most frequent class of
+pixels (the background), no detections, or the mean of the training images' depth maps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from functools import cache, partial
+
+import numpy as np
+import torch
+
+from harness.data.loading.dense_loader import DenseLoader, ExampleT, Transform
+from harness.data.loading.depth_frames import DepthTestTransform
+from harness.data.loading.segmentation_crops import SegmentationTestTransform
+from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.targets import VOID
+from harness.evaluation.labels import present_classes, read_flags
+from harness.evaluation.metrics.classification import TOP_K, map11
+from harness.evaluation.metrics.depth_errors import DepthTally
+from harness.specs.base import RunSpec
+from harness.specs.depth import DepthSpec
+from harness.specs.metrics import METRICS, trivial_flag
+from harness.specs.segmentation import SegmentationSpec
+
+MEAN_DEPTH_IMAGES = 1000  # the mean depth map is computed from at most this many training images
+
+
+def flag_trivial_scores(scores: Mapping[str, float], spec: RunSpec, dataset: Dataset, threads: int) -> dict[str, bool]:
+    """Return a flag for each score that is no better than the trivial baseline, in the digits that tables print.
+
+    This reads the labels of the test split, so it is called only for scores that are final. `spec` has the settings of
+    the network that was scored.
+    """
+    baselines = cache(partial(score_trivial_baseline, spec, dataset, threads=threads))
+    flags = {}
+    for name in sorted(scores.keys() & METRICS.keys()):
+        split, short_name = "valid" if ".valid." in name else "test", name.replace(".valid.", ".").partition(".")[2]
+        metric, baseline = METRICS[name], baselines(split)[short_name]
+        printed_score, printed_baseline = (float(metric.format_value(value)) for value in (scores[name], baseline))
+        if printed_score <= printed_baseline if metric.higher_is_better else printed_score >= printed_baseline:
+            flags[trivial_flag(name)] = True
+    return flags
+
+
+def score_trivial_baseline(spec: RunSpec, dataset: Dataset, split: str, threads: int) -> dict[str, float]:
+    """Return the metrics of the trivial baseline on a split, by their short names, such as `top1`."""
+    if isinstance(spec, DepthSpec):
+        return _score_mean_depth(spec, dataset, split, threads)
+    if isinstance(spec, SegmentationSpec):
+        crops = _read_examples(dataset, split, SegmentationTestTransform(spec.crop), threads)
+        pixels = np.sum([np.bincount(crop.mask.numpy().ravel(), minlength=VOID + 1)[:VOID] for crop in crops], axis=0)
+        # the intersection over union is the share of its pixels for the predicted class, and 0 for all others
+        return {"miou": float(100 * pixels.max() / pixels.sum() / np.count_nonzero(pixels))}
+    if dataset.facts.record == "boxes":
+        return {"ap50": 0.0}
+    if dataset.facts.record == "labels":
+        flags = torch.from_numpy(read_flags(dataset, split))
+        return {"map11": map11(torch.zeros(flags.shape), flags)}
+    images = np.sort(np.bincount(present_classes(dataset, split)))[::-1]
+    accuracies = {f"top{guesses}": float(100 * images[:guesses].sum() / images.sum()) for guesses in TOP_K}
+    return accuracies | {"mean_per_class": 100 / int(np.count_nonzero(images))}
+
+
+def _score_mean_depth(spec: DepthSpec, dataset: Dataset, split: str, threads: int) -> dict[str, float]:
+    """Return the errors on a split if each pixel gets the mean depth that it has in the training images."""
+    transform = DepthTestTransform(spec.frame, spec.crop)
+    total, count = torch.zeros(2, *spec.crop, dtype=torch.float64)
+    for frame in _read_examples(dataset, spec.data.train, transform, threads, MEAN_DEPTH_IMAGES):
+        measured = torch.isfinite(frame.depth) & (frame.depth > 0)
+        total += frame.depth.where(measured, 0)
+        count += measured
+    # a pixel that was never measured gets the mean of all pixels
+    mean_depth = (total / count).where(count > 0, total.sum() / count.sum())
+    tally = DepthTally(mean_depth.device)
+    for frame in _read_examples(dataset, split, transform, threads):
+        tally.add(mean_depth, frame.depth)
+    return tally.results()
+
+
+def _read_examples(
+    dataset: Dataset, split: str, transform: Transform[ExampleT], threads: int, most: int | None = None
+) -> Iterator[ExampleT]:
+    """Yield the transformed images of a split: all of them, or at most `most` that are evenly spaced."""
+    with closing(DenseLoader(dataset, split, threads)) as scenes:
+        order = np.linspace(0, len(scenes) - 1, min(most or len(scenes), len(scenes))).round().astype(np.int64)
+        for batch in scenes.batches(order, threads, transform):
+            yield from batch
