@@ -19,10 +19,8 @@ pretrain:
   schedule.statistics_batch: {factor: 0.125, floor: 2}
 linear:
   data.dataset: {table: {imagenet: cifar10, places365: cifar100, cifar10: cifar10}}
-  data.image_size: {value: 96}
 knn:
   data.dataset: {table: {imagenet: cifar10, places365: cifar100, cifar10: cifar10}}
-  data.image_size: {value: 96}
 logistic:   # transfer uses the real datasets, if they are prepared
   data.image_size: {value: 96}
 finetune:
@@ -31,7 +29,7 @@ finetune:
     table:
       {simclr-1: balanced-1, simclr-10: balanced-10, balanced-1: balanced-1, balanced-2: balanced-2, balanced-5: balanced-5,
        balanced-10: balanced-10, balanced-20: balanced-20, balanced-50: balanced-50, train: train}
-  data.image_size: {value: 96}
+  data.image_size: {value: 96, when: {data.image_size: 224}}   # transfer; other fine-tunings follow the encoder
   epochs: {value: [30], when: {steps: null}}
   batch: {factor: 0.125, floor: 32}
 segmentation:   # like detection and depth: the real dataset, with images about as large as in pretraining

@@ -19,11 +19,7 @@ pretrain:
       {resnet50: resnet18_cifar, resnet101: resnet18_cifar, resnet152: resnet18_cifar, resnet200: resnet18_cifar,
        resnet18: resnet18_cifar}
   schedule.epochs: {table: {300: 150, 1000: 200, 200: 100}}
-linear:
-  data.image_size: {value: 32}
-knn:
-  data.image_size: {value: 32}
 logistic:
   data.image_size: {value: 32}
 finetune:
-  data.image_size: {value: 32}
+  data.image_size: {value: 32, when: {data.image_size: 224}}   # transfer; other fine-tunings follow the encoder

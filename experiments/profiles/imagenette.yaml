@@ -21,10 +21,8 @@ pretrain:
   schedule.statistics_batch: {factor: 0.0625, floor: 2}
 linear:
   data.dataset: {table: {imagenet: imagenette, places365: imagenette, cifar10: imagenette}}
-  data.image_size: {value: 128}
 knn:
   data.dataset: {table: {imagenet: imagenette, places365: imagenette, cifar10: imagenette}}
-  data.image_size: {value: 128}
 logistic:   # transfer uses the real datasets, if they are prepared
   data.image_size: {value: 128}
 finetune:
@@ -33,7 +31,7 @@ finetune:
     table:
       {simclr-1: balanced-1, simclr-10: balanced-10, balanced-1: balanced-1, balanced-2: balanced-2, balanced-5: balanced-5,
        balanced-10: balanced-10, balanced-20: balanced-20, balanced-50: balanced-50, train: train}
-  data.image_size: {value: 128}
+  data.image_size: {value: 128, when: {data.image_size: 224}}   # transfer; other fine-tunings follow the encoder
   epochs: {value: [30], when: {steps: null}}
   batch: {factor: 0.0625, floor: 32}
 segmentation:   # like detection and depth: the real dataset, with images about as large as in pretraining

@@ -30,7 +30,6 @@ pretrain:
 linear:
   precision: {value: float32}
   data.dataset: {table: {imagenet: digits, places365: places365-stand-in, cifar10: digits}}
-  data.image_size: {value: 16}
   data.crop_area: {value: [0.4, 1.0]}
   data.flip: {value: 0.0}
   epochs: {value: 20}
@@ -38,7 +37,6 @@ linear:
 knn:
   precision: {value: float32}
   data.dataset: {table: {imagenet: digits, places365: places365-stand-in, cifar10: digits}}
-  data.image_size: {value: 16}
 logistic:
   data.dataset:
     table:
@@ -59,7 +57,6 @@ finetune:
     table:
       {simclr-1: balanced-1, simclr-10: balanced-10, balanced-1: balanced-1, balanced-2: balanced-2, balanced-5: balanced-5,
        balanced-10: balanced-10, balanced-20: balanced-20, balanced-50: balanced-50, train: train}
-  data.image_size: {value: 16}
   data.crop_area: {value: [0.4, 1.0]}
   data.flip: {value: 0.0}
   learning_rates: {value: [0.2, 0.8]}   # training multiplies them by batch / 256 = 32 / 256

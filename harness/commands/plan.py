@@ -10,7 +10,7 @@ from typing import Any
 
 from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
 from harness.commands.output import pluralize, print_json, print_line, print_table, text_table
-from harness.commands.planning import plan_runs, warn_of_changed_code
+from harness.commands.planning import plan_runs, print_size_differences, warn_of_changed_code
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
@@ -146,6 +146,7 @@ def _print_estimate(estimate: _Estimate, every_run: bool) -> None:
 
 
 def _print_cost(estimate: _Estimate) -> None:
+    print_size_differences(estimate.expansions)
     for line in _speed_lines(estimate.plan):
         print_line(line)
     if estimate.cluster is not None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from harness.commands.output import print_warning
+from harness.commands.output import print_line, print_warning
 from harness.config.expand import expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.config.sweep_file import sweep_folder, sweep_names
@@ -49,6 +49,13 @@ def warn_of_changed_code(plan: Plan) -> None:
         named = f"{', '.join(changed[:3])}{f' and {len(changed) - 3} more' if len(changed) > 3 else ''}"
         remedy = "`harness run ... --redo-changed` repeats these runs"
         print_warning(f"{named}: computed, at least in part, by code that has changed since then; {remedy}")
+
+
+def print_size_differences(expansions: Sequence[ExpandedTable]) -> None:
+    """Print which encoders are evaluated at another image size than that of their pretraining."""
+    for expansion in expansions:
+        for sentence in describe_size_differences(expansion.replicates):
+            print_line(f"{expansion.name}: {sentence}")
 
 
 def _warn_of_unreadable_record(key: str, site: Site) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, fields
-from typing import Any, TypeVar
+from dataclasses import dataclass, field, fields, replace
+from typing import Any, NamedTuple, TypeVar
 
 from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.defaults import with_defaults, with_derived_settings
@@ -17,7 +17,7 @@ from harness.config.views import resolve_evaluation_view, resolve_pretraining_vi
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.specs.base import EvaluationConfig
+from harness.specs.base import EncoderSpec, EvaluationConfig
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.pretraining import PretrainSpec
@@ -29,10 +29,40 @@ from harness.specs.untrained import UntrainedEncoderSpec
 _VIEW_SETTINGS = ("data.views", "data.view")
 # the values that an evaluation has until the seed and the key of its encoder are known
 _PLACEHOLDERS: dict[str, Any] = {"seed": 0, "subject": ""}
+# the value of an evaluation's `data.image_size` that stands for the size at which its encoder was pretrained
+ENCODER_IMAGE_SIZE = "encoder"
+# the recipe at whose image size imported encoders are evaluated, if their table names no recipe
+_RECIPE_FOR_IMPORTED = "byol_r50_1000ep"
 
 # an evaluation that does not name its encoder yet, and the settings that the profile replaced
 _ScaledEvaluation = tuple[EvaluationConfig, tuple[ReplacedSetting, ...]]
 S = TypeVar("S")
+
+
+class ImageSizes(NamedTuple):
+    """The height and width of an encoder's images in pixels, at the paper's scale and at the profile's scale."""
+
+    paper: int
+    here: int
+
+
+class CellEncoder(NamedTuple):
+    """The encoder that a cell evaluates.
+
+    Attributes:
+        spec: the encoder, with seed 0.
+        replaced: the settings that the profile replaced.
+        image_sizes: the sizes of evaluations that follow the encoder. An encoder that is not trained here has the sizes
+            of the recipe.
+        pretraining_size: the size of the images on which the encoder was trained; None if it is untrained, or if an
+            imported file does not say.
+
+    """
+
+    spec: EncoderSpec
+    replaced: tuple[ReplacedSetting, ...]
+    image_sizes: ImageSizes
+    pretraining_size: int | None
 
 
 @dataclass(frozen=True)
@@ -45,8 +75,8 @@ class ExpansionContext:
     table: TableFile
     document: YamlDocument
     profiles: Sequence[tuple[ProfileFile, YamlDocument]]
-    # a cache of evaluations by name, for cells that change no setting of the evaluation
-    evaluations: dict[str, _ScaledEvaluation] = field(default_factory=dict)
+    # a cache of evaluations by name and image sizes, for cells that change no setting of the evaluation
+    evaluations: dict[tuple[str, ImageSizes], _ScaledEvaluation] = field(default_factory=dict)
     recipes: dict[str, LayeredConfig] = field(default_factory=dict)  # a cache of recipes by name
 
     def conversions_for(self, section: str, name: str) -> dict[str, list[tuple[SettingConversion, str]]]:
@@ -66,18 +96,19 @@ class ExpansionContext:
         return conversions
 
 
-def build_encoder_spec(
-    cell: DeclaredCell, context: ExpansionContext
-) -> tuple[PretrainSpec | UntrainedEncoderSpec, tuple[ReplacedSetting, ...]]:
-    """Return the spec (with seed 0) of the encoder that a cell evaluates, and the settings replaced by the profile."""
+def build_encoder(cell: DeclaredCell, context: ExpansionContext) -> CellEncoder:
+    """Return the encoder that a cell evaluates: pretrained, untrained or imported."""
+    if cell.imported:
+        return _read_imported_encoder(cell, context)
     paper, spec, tuned = _build_pretraining(cell, context)
+    sizes = ImageSizes(paper.data.image_size, spec.data.image_size)
     if not cell.untrained:
-        return spec, _replaced_settings(paper, spec, tuned)
+        return CellEncoder(spec, _replaced_settings(paper, spec, tuned), sizes, sizes.here)
     theirs, ours = (
         UntrainedEncoderSpec(kind="random", encoder=model.encoder, width=model.width, norm=model.norm, seed=0)
         for model in (paper.model, spec.model)
     )
-    return ours, _replaced_settings(theirs, ours, tuned)
+    return CellEncoder(ours, _replaced_settings(theirs, ours, tuned), sizes, None)
 
 
 def _replaced_settings(
@@ -99,12 +130,19 @@ def _replaced_settings(
     )
 
 
-def read_imported_encoder(cell: DeclaredCell) -> ImportedEncoderSpec:
+def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> CellEncoder:
     """Return the imported encoder that a file in experiments/imported describes."""
     assert cell.imported is not None, "the cell has no imported encoder"
-    config = LayeredConfig(read_experiment_file("imported", cell.imported, cell.recipe_where), drop=("source",))
+    document = read_experiment_file("imported", cell.imported, cell.recipe_where)
+    config = LayeredConfig(document, drop=("source", "pretraining_size"))
     config.add("kind", "imported")
-    return config.build(ImportedEncoderSpec, lambda _spec: None)
+    spec = config.build(ImportedEncoderSpec, lambda _spec: None)
+    pretraining_size = document.data.get("pretraining_size")
+    if not isinstance(pretraining_size, int | None):
+        raise document.error("pretraining_size", f"must be a number of pixels, not {pretraining_size!r}")
+    unchanged_recipe = replace(cell, recipe=cell.recipe or _RECIPE_FOR_IMPORTED, recipe_changes={})
+    paper, here, _ = _build_pretraining(unchanged_recipe, context)
+    return CellEncoder(spec, (), ImageSizes(paper.data.image_size, here.data.image_size), pretraining_size)
 
 
 def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[PretrainSpec, PretrainSpec, set[str]]:
@@ -118,7 +156,7 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[P
     # this seed is only a placeholder, which the seeds of the table replace later
     placeholders = {"kind": "pretrain", "seed": 0}
 
-    def build(config: LayeredConfig) -> PretrainSpec:
+    def build(config: LayeredConfig, _at_paper_scale: bool) -> PretrainSpec:
         return with_derived_settings(config, placeholders).build(PretrainSpec, check_pretrain).canonical()
 
     return _apply_changes_and_profile(
@@ -135,7 +173,7 @@ def _apply_changes_and_profile(
     unchanged: LayeredConfig,
     changes: Mapping[str, SettingChange],
     inline_views: Callable[[LayeredConfig], LayeredConfig],
-    build: Callable[[LayeredConfig], S],
+    build: Callable[[LayeredConfig, bool], S],
     context: ExpansionContext,
     section: tuple[str, str],
 ) -> tuple[S, S, set[str]]:
@@ -149,7 +187,7 @@ def _apply_changes_and_profile(
         unchanged: the recipe or evaluation without the changes.
         changes: the new values of the cell.
         inline_views: a function that replaces the name of a file in experiments/views by the settings in this file.
-        build: a function that checks all values and returns the spec.
+        build: a function that checks all values and returns the spec; it is told whether they are at the paper's scale.
         context: the table and the profile.
         section: the kind of run and the name of the recipe or evaluation, for which the profile has rules.
 
@@ -166,27 +204,27 @@ def _apply_changes_and_profile(
         # the files in experiments/views are at the paper's scale, so the profile must convert them
         config = apply_changes(unchanged.copy(), _VIEW_SETTINGS)
         apply_profile(config, unchanged, conversions, file_kind)
-        spec = build(apply_changes(config, changes.keys() - {*_VIEW_SETTINGS}))
+        spec = build(apply_changes(config, changes.keys() - {*_VIEW_SETTINGS}), False)
         return spec, spec, set()
     config = apply_changes(unchanged.copy(), changes)
-    paper = build(config)  # this also checks the paper's values, before the profile replaces some of them
+    paper = build(config, True)  # this also checks the paper's values, before the profile replaces some of them
     tuned = apply_profile(config, unchanged, conversions, file_kind)
-    return paper, build(config), tuned
+    return paper, build(config, False), tuned
 
 
-def build_evaluation(cell: DeclaredCell, context: ExpansionContext) -> _ScaledEvaluation:
-    """Return the evaluation of a cell.
+def build_evaluation(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:
+    """Return the evaluation of a cell, whose encoder has the image sizes `sizes`.
 
     If several cells use the same evaluation without changes, it is built only once.
     """
     if cell.evaluation_changes:
-        return _build_evaluation_uncached(cell, context)
-    if cell.evaluation_name not in context.evaluations:
-        context.evaluations[cell.evaluation_name] = _build_evaluation_uncached(cell, context)
-    return context.evaluations[cell.evaluation_name]
+        return _build_evaluation_uncached(cell, sizes, context)
+    if (cell.evaluation_name, sizes) not in context.evaluations:
+        context.evaluations[cell.evaluation_name, sizes] = _build_evaluation_uncached(cell, sizes, context)
+    return context.evaluations[cell.evaluation_name, sizes]
 
 
-def _build_evaluation_uncached(cell: DeclaredCell, context: ExpansionContext) -> _ScaledEvaluation:
+def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:
     """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
     unchanged = LayeredConfig(read_experiment_file("evaluations", cell.evaluation_name, cell.evaluation_where))
     kind = next((name for name in EVALUATION_CONFIGS if unchanged.has("kind") and name == unchanged.get("kind")), None)
@@ -201,8 +239,13 @@ def _build_evaluation_uncached(cell: DeclaredCell, context: ExpansionContext) ->
     names = {setting.name for setting in fields(config_class)}  # type: ignore[arg-type]  # a dataclass
     placeholders = {name: value for name, value in _PLACEHOLDERS.items() if name in names}
 
-    def build(config: LayeredConfig) -> EvaluationConfig:
-        return with_derived_settings(config, placeholders).build(config_class, config_class.check).canonical()
+    def build(config: LayeredConfig, at_paper_scale: bool) -> EvaluationConfig:
+        config = with_derived_settings(config, placeholders)
+        if config.has("data.image_size") and config.get("data.image_size") == ENCODER_IMAGE_SIZE:
+            config.set(
+                "data.image_size", sizes.paper if at_paper_scale else sizes.here, config.where("data.image_size")
+            )
+        return config.build(config_class, config_class.check).canonical()
 
     unchanged = with_defaults(unchanged, config_class)
     paper, scaled, tuned = _apply_changes_and_profile(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
-from harness.config.cell_specs import ExpansionContext, build_encoder_spec, build_evaluation, read_imported_encoder
+from harness.config.cell_specs import ExpansionContext, build_encoder, build_evaluation
 from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_cells, untrained_cell
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.profile import read_profile_chain
@@ -97,9 +97,9 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
 
     An imported encoder has no seed, so the seeds apply to its evaluations.
     """
-    encoder, replaced = (read_imported_encoder(cell), ()) if cell.imported else build_encoder_spec(cell, context)
+    encoder = build_encoder(cell, context)
     evaluation, replaced_in_evaluation = (
-        (None, ()) if cell.evaluation_name == NO_EVALUATION else build_evaluation(cell, context)
+        (None, ()) if cell.evaluation_name == NO_EVALUATION else build_evaluation(cell, encoder.image_sizes, context)
     )
     seeds_vary_evaluation = context.table.seeds_of == "evaluation"
     if seeds_vary_evaluation and not hasattr(evaluation, "seed"):
@@ -107,7 +107,7 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
         remedy = "leave out seeds_of, or name another evaluation"
         raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
     for seed in seeds[: cell.seeds]:
-        subject = encoder.with_seed(0 if seeds_vary_evaluation else seed)
+        subject = encoder.spec.with_seed(0 if seeds_vary_evaluation else seed)
         key = run_key(subject)
         final_run: RunSpec
         candidates: tuple[RunSpec, ...] = ()
@@ -124,8 +124,9 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
             evaluation=final_run,
             evaluation_key=run_key(final_run),
             evaluation_config=evaluation,
-            replaced=(*replaced, *replaced_in_evaluation),
+            replaced=(*encoder.replaced, *replaced_in_evaluation),
             candidates=candidates,
+            pretraining_size=encoder.pretraining_size,
         )
 
 

@@ -10,6 +10,7 @@ from harness.config.table_file import EVALUATION_PREFIX
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
+from harness.specs.untrained import UntrainedEncoderSpec
 
 
 @dataclass(frozen=True)
@@ -37,6 +38,7 @@ class CellReplicate:
         evaluation_config: the evaluation without the key of its encoder; None if there is only a training.
         replaced: the settings of encoder and evaluation that the profile changed.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
+        pretraining_size: the height and width of the images on which the encoder was trained, if they are known.
 
     """
 
@@ -50,6 +52,7 @@ class CellReplicate:
     evaluation_config: EvaluationConfig | None
     replaced: tuple[ReplacedSetting, ...]
     candidates: tuple[RunSpec, ...] = ()
+    pretraining_size: int | None = None
 
     @property
     def at_paper_scale(self) -> bool:
@@ -150,6 +153,24 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
         if evaluation_datasets
         else description
     )
+
+
+def describe_size_differences(replicates: Sequence[CellReplicate]) -> list[str]:
+    """Return a sentence for each image size at which encoders are evaluated although they were trained at another.
+
+    Segmentation, detection and depth are left out: they have no single image size, and never that of a pretraining.
+    """
+    cells_by_sizes: dict[tuple[int, int], list[str]] = {}
+    pretrained = {one.cell: one for one in replicates if not isinstance(one.subject, UntrainedEncoderSpec)}
+    for cell, replicate in pretrained.items():
+        trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
+        if trained and evaluated and trained != evaluated:
+            cells_by_sizes.setdefault((trained, evaluated), []).append(cell)
+    return [
+        f"Pretrained at {trained} px, but evaluated at {evaluated} px: "
+        f"{'every pretrained encoder' if len(cells) == len(pretrained) > 2 else _abbreviate_names(cells)}."
+        for (trained, evaluated), cells in cells_by_sizes.items()
+    ]
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -35,6 +35,10 @@ def read_table_or_sweep(name: str) -> tuple[TableFile, YamlDocument]:
 
 def sweep_to_table(sweep: SweepFile, document: YamlDocument) -> tuple[TableFile, YamlDocument]:
     """Return a sweep in the form of a table, which has a cell for each combination of values."""
+    for setting in sweep.set if sweep.encoders else ():
+        if not setting.startswith(EVALUATION_PREFIX):
+            problem = f"imported encoders are not trained; settings of the evaluation begin with `{EVALUATION_PREFIX}`"
+            raise document.error(f"set.{setting}", problem)
     data = {} if sweep.data is None else {"data.dataset": sweep.data, f"{EVALUATION_PREFIX}data.dataset": sweep.data}
     table = TableFile(
         table=sweep.sweep,

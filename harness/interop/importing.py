@@ -20,7 +20,7 @@ from harness.interop.deepmind_pickle import read_deepmind_checkpoint
 from harness.interop.infer_architecture import ArchitectureMismatchError, match_resnet
 from harness.interop.simclr import read_simclr_encoder
 from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, is_tensorflow_checkpoint
-from harness.interop.torch_files import read_safetensors, read_state_dict
+from harness.interop.torch_files import read_image_size, read_safetensors, read_state_dict
 from harness.models.tensor_files import save_tensors, tensors_sha256
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
@@ -29,6 +29,7 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
+DEEPMIND_IMAGE_SIZE = 224  # the released code of BYOL has no setting for the size of its images
 
 
 def import_encoder(file: Path, name: str, runs: RunsFolder, commit: str, say: Callable[[str], None]) -> int:
@@ -52,7 +53,7 @@ def import_encoder(file: Path, name: str, runs: RunsFolder, commit: str, say: Ca
         tensors_sha256=tensors_sha256(state),
         inputs=conventions.inputs,
     )
-    described = _write_declaration(name, spec, source)
+    described = _write_declaration(name, spec, source, _pretraining_size(file, source["origin"]))
     _store_as_run(spec, state, source, runs, commit)
     shown = f"{encoder} of width {width}, {conventions}"
     say(f"{shown}, from {source['origin']}: {runs.attempt_folder(run_key(spec))}")
@@ -91,7 +92,14 @@ def _read_tensorflow(path: Path) -> tuple[dict[str, Tensor], EncoderConventions,
     return tensors, SIMCLR_CONVENTIONS, source
 
 
-def _write_declaration(name: str, spec: ImportedEncoderSpec, source: Mapping[str, str]) -> Path:
+def _pretraining_size(file: Path, origin: str) -> int | None:
+    """Return the height and width of the images on which the encoder in a file was trained; None if it does not say."""
+    if origin == "haiku":
+        return DEEPMIND_IMAGE_SIZE
+    return read_image_size(file) if origin == "safetensors" else None
+
+
+def _write_declaration(name: str, spec: ImportedEncoderSpec, source: Mapping[str, str], size: int | None) -> Path:
     """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
     path = folder_for_kind("imported") / f"{name}.yaml"
     own = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
@@ -104,7 +112,7 @@ def _write_declaration(name: str, spec: ImportedEncoderSpec, source: Mapping[str
     heading = (
         f"# An imported encoder: run {run_key(spec)}. If it is missing, import the source again with `harness import`."
     )
-    text = heading + "\n" + yaml.safe_dump({**own, "source": dict(source)}, sort_keys=False)
+    text = heading + "\n" + yaml.safe_dump({**own, "pretraining_size": size, "source": dict(source)}, sort_keys=False)
     write_durably(path, lambda file: file.write(text.encode()))
     return path
 

@@ -8,7 +8,7 @@ from functools import partial, reduce
 from typing import Any
 
 from harness.config.cells import UNTRAINED_CELL
-from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_size_differences
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, protocol_numbers
 from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cells_by_group
@@ -43,6 +43,7 @@ def build_table(
     profile = expansion.profile if expansion else profile
     protocol_values = protocol_numbers(layout.table, profile, prepared)
     layout = layout.with_sorted_rows(partial(_complete_means, collected))
+    layout = replace(layout, notes=(*describe_size_differences(replicates), *layout.notes))
     if expansion and expansion.note:
         layout = replace(layout, notes=(expansion.note, *layout.notes))
     conditions: dict[str, tuple[object, ...]] = {}

@@ -1,0 +1,100 @@
+"""Test at which image size the encoder of a cell is evaluated, and that plans and tables say if it is another one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import torch
+import yaml
+from safetensors.torch import load_file
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.sweep_file import sweep_file_path, sweep_folder
+from harness.interop.exporting import export_encoder
+from harness.interop.importing import import_encoder
+from harness.planning.site import read_site
+from harness.tracking.runs_folder import RunsFolder
+from tests.support import GOLDEN_FOLDER
+from tests.support.checkout import checkout_with_golden_home
+
+pytestmark = pytest.mark.usefixtures("own_checkout")
+AT_24 = {"data.image_size": 24}
+
+
+def write_sweep(**fields: object) -> None:
+    """Declare the sweep `mine`."""
+    sweep_folder("mine").mkdir(parents=True, exist_ok=True)
+    sweep_file_path("mine").write_text(yaml.safe_dump({"sweep": "mine", **fields}))
+
+
+def evaluated_sizes(profile: str = "laptop") -> list[int]:
+    """Return the image size of each evaluation of the sweep `mine`; at `laptop`, the untrained encoder is last."""
+    return [replicate.evaluation.data.image_size for replicate in expand_table("mine", profile).replicates]
+
+
+def size_notes(capsys: pytest.CaptureFixture[str]) -> list[str]:
+    """Return what the plan of the sweep `mine`, and then its table, say about image sizes."""
+    capsys.readouterr()
+    assert main(["plan", "mine"]) == 0
+    planned = capsys.readouterr().out
+    assert main(["report", "mine"]) == 0
+    lines = (planned + (sweep_folder("mine") / "laptop" / "mine.md").read_text()).splitlines()
+    return [line.partition("Pretrained at ")[2].strip() for line in lines if "Pretrained at " in line]
+
+
+@pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
+@pytest.mark.parametrize("evaluation", ["linear_imagenet", "knn_imagenet", "finetune_imagenet"])
+def test_an_evaluation_follows_its_encoder(evaluation: str, profile: str) -> None:
+    """Check that a pretraining's size is that of its evaluation, and that of the untrained encoder beside it."""
+    write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24)
+    assert set(evaluated_sizes(profile)) == {24}
+
+
+def test_each_cell_has_its_own_size() -> None:
+    """Check that cells which share an evaluation do not share its size, whether a grid or a recipe changes it."""
+    write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": [64, 128]}, beside=["raft_r18_300ep"])
+    assert evaluated_sizes("imagenet") == [64, 128, 96]
+
+
+@pytest.mark.parametrize(
+    ("evaluation", "settings", "size"),
+    [
+        ("linear_imagenet", {}, 24),
+        ("linear_imagenet", {"evaluate.data.image_size": 32}, 32),
+        ("transfer_linear", {}, 64),
+        ("transfer_linear", {"evaluate.data.image_size": "encoder"}, 24),
+    ],
+)
+def test_another_size_is_said(
+    evaluation: str, settings: dict[str, object], size: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a size which the user or a protocol sets is kept, and that plan and table name only a difference."""
+    write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24 | settings, test="all")
+    assert set(evaluated_sizes()) == {size}
+    assert size_notes(capsys) == [f"24 px, but evaluated at {size} px: byol_r50_300ep."] * 2 * (size != 24)
+
+
+def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the notes for DeepMind's format (224 px), for an export of this harness (16 px), and for a state dict."""
+    (tmp_path / "golden").mkdir()
+    golden = RunsFolder(checkout_with_golden_home(tmp_path / "golden").home / "runs")
+    export_encoder("7dca3ae631a2603c", "safetensors", tmp_path / "ours.safetensors", golden, print)
+    torch.save(load_file(tmp_path / "ours.safetensors"), tmp_path / "plain.pth")
+    released = GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"
+    files = {"released": released, "ours": tmp_path / "ours.safetensors", "plain": tmp_path / "plain.pth"}
+    for name, file in files.items():
+        import_encoder(file, name, read_site().runs, "test", print)
+    write_sweep(encoders=list(files))
+    assert evaluated_sizes() == [16] * 3
+    assert evaluated_sizes("imagenet") == [224] * 3
+    write_sweep(encoders=list(files), set={"evaluate.data.image_size": 32})
+    said = ["224 px, but evaluated at 32 px: released.", "16 px, but evaluated at 32 px: ours."]
+    assert size_notes(capsys) == said * 2
+
+
+def test_imported_encoders_have_no_pretraining_to_change(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that `data.image_size` without `evaluate.` is refused, because it would not change the evaluation."""
+    assert main(["evaluate", "theirs", "--set", "data.image_size=32", "--plan"]) == 2
+    assert "settings of the evaluation begin with `evaluate.`" in capsys.readouterr().err
