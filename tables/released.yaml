@@ -85,6 +85,9 @@ settings:
     paper: [0.0, 1.0e-6, 3.1623e-6, 1.0e-5, 3.1623e-5, 1.0e-4, 3.1623e-4, 1.0e-3]
   - {of: evaluations/transfer_finetune, field: retrain, paper: train+valid}
   - {of: evaluations/transfer_finetune, field: data.crop_area}
+  - {of: evaluations/transfer_scratch, field: steps}
+  - {of: evaluations/transfer_scratch, field: learning_rates}
+  - {of: evaluations/transfer_scratch, field: weight_decays}
   - {of: evaluations/segmentation_voc, field: crop, paper: 513}
   - {of: evaluations/segmentation_voc, field: scales, paper: [0.5, 2.0]}
   - {of: evaluations/segmentation_voc, field: learning_rates, paper: [1.0e-3, 3.1623e-3, 1.0e-2, 3.1623e-2, 1.0e-1]}

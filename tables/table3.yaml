@@ -141,6 +141,8 @@ paper:
   finetune_random_caltech101: {transfer.mean_per_class: {mean: 72.6}}
   finetune_random_flowers: {transfer.mean_per_class: {mean: 92.0}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 3; metrics from Table 10
+notes:
+  - The paper's Random init is quoted from the SimCLR paper, so ours follows that paper's protocol (its Appendix B.8.1).
 doubts:
   - Tables 3 and 13 should agree on the linear evaluation of BYOL pretrained on ImageNet, but their results differ for
     Birdsnap (57.2 and 57.3), SUN397 (62.2 and 62.6), Cars (67.8 and 67.2), DTD (75.5 and 76.5) and Caltech-101 (94.2

@@ -58,6 +58,12 @@ own:
     over_learning_rate: {value: false}
     steps: {value: 2000}
     batch: {value: 256}
+  transfer_scratch:   # as in the papers: ten times the learning rates of fine-tuning, and twice its updates
+    learning_rates: {value: [1.0e-2, 1.0e-1, 1.0]}
+    weight_decays: {value: [0.0]}
+    over_learning_rate: {value: false}
+    steps: {value: 4000}
+    batch: {value: 256}
   raft_r18_300ep:
     objective.tau_base: {complement: 1.0}
     optimizer.base_lr: {relative: 3.0e-4}

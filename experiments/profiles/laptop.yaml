@@ -118,3 +118,10 @@ own:
     over_learning_rate: {value: false}
     steps: {value: 40}   # each update uses 32 of the 120 training images
     batch: {value: 32}
+  transfer_scratch:   # the same as transfer_finetune, so that Table 3 stays short
+    data.image_size: {value: 64}
+    learning_rates: {value: [0.1, 0.4]}
+    weight_decays: {value: [0.0]}
+    over_learning_rate: {value: false}
+    steps: {value: 40}
+    batch: {value: 32}

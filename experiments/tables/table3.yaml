@@ -1,5 +1,5 @@
 # Table 3: transfer of a ResNet-50 to twelve datasets, by linear evaluation and by fine-tuning. For the row `Random
-# init`, a randomly initialised network is fine-tuned in the same way.
+# init`, a randomly initialised network is trained by the protocol of the SimCLR paper.
 table: "3"
 question: Does BYOL's encoder transfer better to other datasets than SimCLR's, and than a randomly initialised one?
 recipe: byol_r50_1000ep
@@ -28,7 +28,7 @@ cells:
         [food101, cifar10, cifar100, birdsnap, sun397, cars, aircraft, voc2007, dtd, pets, caltech101, flowers]
   - id: "finetune_random_{dataset}"
     untrained: true
-    evaluation: transfer_finetune
+    evaluation: transfer_scratch
     grid:
       evaluate.data.dataset:
         [food101, cifar10, cifar100, birdsnap, sun397, cars, aircraft, voc2007, dtd, pets, caltech101, flowers]

@@ -102,15 +102,32 @@ def test_the_number_of_runs_of_table_3() -> None:
     assert kinds[-114:] == [*["finetune"] * 56, "choice"] * 2, "each choice must come right after its candidates"
 
 
-def test_an_untrained_encoder_can_be_fine_tuned() -> None:
-    """Check that the row `Random init` fine-tunes an untrained encoder, with the same settings to try as for BYOL."""
+def test_random_init_follows_simclrs_protocol() -> None:
+    """Check that `Random init` has the grid and the length of SimCLR's Appendix B.8.1, and no other change."""
     random, byol = (
         expand_table("3", "imagenet", cell=f"finetune_{one}_pets").replicates[0] for one in ("random", "byol")
     )
     assert random.subject == UntrainedEncoderSpec(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
-    moved = [replace(one, subject=byol.subject_key) for one in random.candidates]
-    assert tuple(moved) == byol.candidates
+    pairs = itertools.product(np.logspace(-3, 0, 7), np.logspace(-5, -1.5, 8))
+    tried = [(one.learning_rate, one.weight_decay) for one in random.candidates]
+    np.testing.assert_allclose(tried, [(rate, decay / rate) for rate, decay in pairs], rtol=3e-5)
+    alike = replace(byol.candidates[0], subject=random.subject_key, steps=40_000, learning_rate=1.0, weight_decay=0.0)
+    assert {replace(one, learning_rate=1.0, weight_decay=0.0) for one in random.candidates} == {alike}
+    assert replace(random.evaluation, subject=byol.subject_key, candidates=()) == replace(
+        byol.evaluation, candidates=()
+    )
     assert random.at_paper_scale
+
+
+@pytest.mark.parametrize(("profile", "longer"), [("laptop", 1), ("cifar10", 2), ("gpu-day", 2), ("imagenette", 2)])
+def test_small_profiles_shorten_random_init(profile: str, longer: int) -> None:
+    """Check that small profiles try as few candidates for `Random init` as for BYOL, and at `laptop` no longer ones."""
+    random, byol = (
+        expand_table("3", profile, cell=f"finetune_{one}_pets").replicates[0].candidates for one in ("random", "byol")
+    )
+    assert [(one.steps, one.batch, one.data) for one in random] == [
+        (longer * one.steps, one.batch, one.data) for one in byol
+    ]
 
 
 @pytest.mark.parametrize("cell", ["linear_byol", "finetune_byol"])

@@ -135,6 +135,7 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         len(declared("evaluations/transfer_finetune", "learning_rates"))
         * len(declared("evaluations/transfer_finetune", "weight_decays")),
     ),
+    "Random init": lambda: (declared("evaluations/transfer_scratch", "steps"),),
     "detection: anchors": lambda: (
         min(declared("evaluations/detection_voc", "anchors")),
         max(declared("evaluations/detection_voc", "anchors")),
