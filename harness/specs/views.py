@@ -17,7 +17,7 @@ class ViewSpec:
     Attributes:
         operations: the number of operations of RandAugment that are applied to the crop, before all other
             augmentations.
-        magnitude: the strength of RandAugment's operations, from 0 to 30.
+        magnitude: the strength of RandAugment's operations, from 0 to 30; three times the magnitude in Google's code.
 
     """
 

@@ -63,7 +63,7 @@ def test_large_supervised_baselines_have_randaugment() -> None:
     for name, run in cells.items():
         if name.startswith("supervised") and run != smallest:
             view = run.data.views.first
-            assert (view.operations, view.magnitude) == (2, 9)
+            assert (view.operations, view.magnitude) == (2, 27)
             assert replace(view, operations=0, magnitude=0) == smallest.data.views.first
             assert replace(run, model=smallest.model, data=smallest.data) == smallest
 

@@ -16,7 +16,7 @@ from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names, profile_names
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
-from harness.data.augmentation.random_params import centre_crop_params
+from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet
 from harness.specs.datasets import DATASETS
 from tests.support import CHECKOUT
@@ -136,6 +136,7 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         * len(declared("evaluations/transfer_finetune", "weight_decays")),
     ),
     "Random init": lambda: (declared("evaluations/transfer_scratch", "steps"),),
+    "RandAugment": lambda: (RANDAUGMENT_OPERATIONS, declared("views/randaugment", "first.magnitude")),
     "detection: anchors": lambda: (
         min(declared("evaluations/detection_voc", "anchors")),
         max(declared("evaluations/detection_voc", "anchors")),

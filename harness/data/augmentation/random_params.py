@@ -26,7 +26,7 @@ Booleans = NDArray[np.bool_]
 _VIEW_KEY = 2
 ASPECT_RATIO_RANGE = (3 / 4, 4 / 3)  # the paper's range for the ratio between the width and the height of a crop
 CENTRE_CROP_FRACTION = (7, 8)  # evaluation uses 224/256 of the shorter side of an image
-RANDAUGMENT_OPERATIONS = 14  # number of operations in RandAugment
+RANDAUGMENT_OPERATIONS = 16  # number of operations in RandAugment
 RANDAUGMENT_LEVELS = 30  # number of magnitude levels in RandAugment
 JITTER_ORDERS = np.array(list(permutations(range(4))), dtype=np.int64)
 
@@ -71,7 +71,8 @@ class ViewParams:
     factors. Brightness, contrast, saturation and hue are changed only where `jitter` is true. `order` says in which
     order the colour operations are applied (0 brightness, 1 contrast, 2 saturation, 3 hue). `sigma` has an effect only
     where `blur` is true. `operations` (B, n) holds the numbers of RandAugment's operations, which are applied to the
-    crops before everything else, and `levels` holds their strengths from -30 to 30.
+    crops before everything else, and `levels` holds their strengths from -30 to 30. `places` holds numbers in
+    [0, 1) that say where a cutout lies; they are the random numbers of the signs, which a cutout does not need.
     """
 
     top: Integers
@@ -91,6 +92,7 @@ class ViewParams:
     solarize: Booleans
     operations: Integers
     levels: Integers
+    places: Floats
 
 
 def draw_view_params(
@@ -132,6 +134,7 @@ def draw_view_params(
         solarize=u[:, DrawIndex.SOLARIZE] < view.solarize,
         operations=(u[:, OPERATION_DRAWS[: view.operations]] * RANDAUGMENT_OPERATIONS).astype(np.int64),
         levels=np.where(u[:, OPERATION_SIGN_DRAWS[: view.operations]] < 0.5, view.magnitude, -view.magnitude),
+        places=u[:, OPERATION_SIGN_DRAWS[: view.operations]],
     )
 
 
@@ -198,6 +201,7 @@ def crop_only_params(top: Integers, left: Integers, height: Integers, width: Int
         solarize=never,
         operations=np.zeros((batch, 0), dtype=np.int64),
         levels=np.zeros((batch, 0), dtype=np.int64),
+        places=np.zeros((batch, 0)),
     )
 
 

@@ -1,78 +1,123 @@
-"""Test each operation of RandAugment against torchvision's, and views that include RandAugment."""
+"""Test each operation of RandAugment against Pillow's, with the strengths of Google's code, and views that use it."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 
 import numpy as np
 import pytest
 import torch
+from PIL import Image, ImageEnhance, ImageOps
 from torch import Tensor
-from torchvision.transforms.v2 import RandAugment
 
+from harness.config.expand import expand_table
 from harness.data.augmentation import augment
 from harness.data.augmentation.randaugment import randaugment
-from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, crop_flip_view, draw_view_params
+from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from tests.support.pretrainings_by_cell import pretrainings_by_cell
 
-NAMES = tuple(RandAugment._AUGMENTATION_SPACE)
-VIEW = replace(crop_flip_view((0.08, 1.0), 0.5), operations=2, magnitude=9)
+GREY = (128, 128, 128)
 
 
-def pictures(count: int, side: int = 33) -> Tensor:
-    """Return smooth images with noise and low contrast, which every operation changes."""
+def affine(image: Image.Image, *matrix: float) -> Image.Image:
+    return image.transform(image.size, Image.Transform.AFFINE, matrix, fillcolor=GREY)
+
+
+# What `distort_image_with_randaugment` (tensorflow/tpu, efficientnet/autoaugment.py) does to an image of 224 px at its
+# magnitude 9, in the order of its operations; the second argument is the random sign. Cutout has its own test.
+GOOGLE: dict[str, Callable[[Image.Image, int], Image.Image]] = {
+    "AutoContrast": lambda image, _: ImageOps.autocontrast(image),
+    "Equalize": lambda image, _: ImageOps.equalize(image),
+    "Invert": lambda image, _: ImageOps.invert(image),
+    "Rotate": lambda image, sign: image.rotate(27 * sign, fillcolor=GREY),
+    "Posterize": lambda image, _: ImageOps.posterize(image, 3),
+    "Solarize": lambda image, _: ImageOps.solarize(image, 230),
+    "Color": lambda image, _: ImageEnhance.Color(image).enhance(1.72),
+    "Contrast": lambda image, _: Image.blend(Image.new("RGB", image.size, (196, 196, 196)), image, 1.72),
+    "Brightness": lambda image, _: ImageEnhance.Brightness(image).enhance(1.72),
+    "Sharpness": lambda image, _: ImageEnhance.Sharpness(image).enhance(1.72),
+    "ShearX": lambda image, sign: affine(image, 1, 0.27 * sign, 0, 0, 1, 0),
+    "ShearY": lambda image, sign: affine(image, 1, 0, 0, 0.27 * sign, 1, 0),
+    "TranslateX": lambda image, sign: affine(image, 1, 0, -90 * sign, 0, 1, 0),
+    "TranslateY": lambda image, sign: affine(image, 1, 0, 0, 0, 1, -90 * sign),
+    "SolarizeAdd": lambda image, _: image.point(lambda value: value + 99 if value < 128 else value),
+}
+NAMES = (*list(GOOGLE)[:-1], "Cutout", "SolarizeAdd")
+BLENDS = ("AutoContrast", "Color", "Contrast", "Brightness", "Sharpness")  # each library rounds these in its own way
+
+
+def pictures(count: int, side: int) -> Tensor:
+    """Return smooth images with noise, whose values range from 20 to 240, so that every operation changes them."""
     generator = torch.Generator().manual_seed(5)
-    coarse = 60 + 120 * torch.rand(count, 3, 4, 4, generator=generator)
+    coarse = 260 * torch.rand(count, 3, 4, 4, generator=generator) - 20
     smooth = torch.nn.functional.interpolate(coarse, size=side, mode="bicubic")
-    noise = 20 * torch.rand(count, 3, side, side, generator=generator)
-    return (smooth + noise).clamp(0, 255).to(torch.uint8).permute(0, 2, 3, 1).contiguous()
+    noise = 40 * torch.rand(count, 3, side, side, generator=generator)
+    return (smooth + noise).clamp(20, 240).to(torch.uint8).permute(0, 2, 3, 1).contiguous()
 
 
-def theirs(image: Tensor, number: int, magnitude: int, sign: int) -> Tensor:
-    """Apply one operation of torchvision's RandAugment to an image of shape (H, W, 3)."""
-    made = RandAugment()
-    magnitudes, signed = made._AUGMENTATION_SPACE[NAMES[number]]
-    levels = magnitudes(31, *image.shape[:2])
-    value = 0.0 if levels is None else float(levels[magnitude]) * (sign if signed else 1)
-    out = made._apply_image_or_video_transform(
-        image.permute(2, 0, 1), NAMES[number], value, made.interpolation, made._fill
+def table_9_params(count: int) -> ViewParams:
+    """Draw the parameters of the views with which Table 9 trains its large supervised networks."""
+    (run,) = pretrainings_by_cell(expand_table("9", "imagenet", 1, "supervised_50x2")).values()
+    index = np.arange(count)
+    return draw_view_params(
+        run.data.views.first, seed=0, epoch=index * 0, index=index, view_number=0, height=224, width=224
     )
-    return out.permute(1, 2, 0)
 
 
-@pytest.mark.parametrize("number", range(RANDAUGMENT_OPERATIONS), ids=NAMES)
-@pytest.mark.parametrize("magnitude", [0, 9, 17, 30])
-def test_each_operation_equals_torchvisions(number: int, magnitude: int) -> None:
-    """Check that each operation gives exactly torchvision's result, for positive and negative strengths."""
-    crops = pictures(6)
-    index = np.arange(len(crops))
-    draws = draw_view_params(VIEW, seed=0, epoch=index * 0, index=index, view_number=0, height=33, width=33)
-    operations, signs = draws.operations[:, :1].copy(), np.array([1, -1, 1, -1, 1, -1])
-    operations[:4] = number
-    draws = replace(draws, operations=operations, levels=(signs * magnitude)[:, None])
-    found = randaugment(crops, draws)
-    for image, given, own, sign in zip(found, crops, operations[:, 0].tolist(), signs.tolist(), strict=True):
-        assert torch.equal(image, theirs(given, own, magnitude, sign))
+def only(name: str, count: int) -> ViewParams:
+    """Return Table 9's parameters, in which every image gets only this operation."""
+    params = table_9_params(count)
+    return replace(params, operations=np.full((count, 1), NAMES.index(name)), levels=params.levels[:, :1])
+
+
+@pytest.mark.parametrize("name", GOOGLE)
+def test_table_9_has_the_operations_of_googles_code(name: str) -> None:
+    """Check that each operation is as strong as in Google's code at magnitude 9, with both signs.
+
+    Rotation and shear may take the neighbour of Pillow's pixel where a coordinate lies almost between two pixels.
+    """
+    crops, params = pictures(4, 224), only(name, 4)
+    signs = np.array([1, -1, -1, 1])
+    found = randaugment(crops, replace(params, levels=abs(params.levels) * signs[:, None]))
+    for image, given, sign in zip(found.numpy(), crops.numpy(), signs.tolist(), strict=True):
+        expected = np.asarray(GOOGLE[name](Image.fromarray(given), sign)).astype(int)
+        wrong = abs(image - expected) > (name in BLENDS)
+        assert wrong.mean() <= (0.005 if name.startswith(("Rotate", "Shear")) else 0)
+        assert abs(given - expected).max() > 1
+
+
+@pytest.mark.parametrize(("side", "square"), [(224, 72), (56, 18)])
+def test_cutout_greys_a_square_anywhere(side: int, square: int) -> None:
+    """Check that cutout greys a square of 72 of 224 px, whose centre may be anywhere, so that borders can cut it."""
+    found = randaugment(torch.zeros(60, side, side, 3, dtype=torch.uint8), only("Cutout", 60))
+    assert found.unique().tolist() == [0, 128]
+    rows, columns = (found[..., 0] > 0).any(2), (found[..., 0] > 0).any(1)
+    assert torch.equal(found > 0, (rows[:, :, None] & columns[:, None, :])[..., None].expand_as(found))
+    for lines in (rows, columns):
+        assert square // 2 <= lines.sum(1).min() < lines.sum(1).max() == square
+        assert lines.any(0).all()
+    assert not torch.equal(rows, columns)
 
 
 def test_two_operations_are_applied_in_order() -> None:
-    """Check that two operations are applied in the drawn order, and that the input is not modified."""
-    crops = pictures(40)
-    before, index = crops.clone(), np.arange(40)
-    draws = draw_view_params(VIEW, seed=1, epoch=index * 0, index=index, view_number=0, height=33, width=33)
-    found = randaugment(crops, draws)
+    """Check that each image gets its own two operations in the drawn order, and that the input is not modified."""
+    crops, params = pictures(40, 33), table_9_params(40)
+    before = crops.clone()
+    found = randaugment(crops, params)
     assert torch.equal(crops, before)
     for row in range(40):
-        image = crops[row]
-        for number, level in zip(draws.operations[row].tolist(), draws.levels[row].tolist(), strict=True):
-            image = theirs(image, number, 9, 1 if level > 0 else -1)
-        assert torch.equal(found[row], image)
+        image = crops[row : row + 1]
+        for turn in range(2):
+            one = {name: getattr(params, name)[[row]][:, [turn]] for name in ("operations", "levels", "places")}
+            image = randaugment(image, replace(params, **one))
+        assert torch.equal(found[row], image[0])
 
 
 def test_views_apply_randaugment_first() -> None:
     """Check that the numba and the torch implementation apply RandAugment before all other augmentations."""
-    crops, index = pictures(16), np.arange(16)
-    draws = draw_view_params(VIEW, seed=2, epoch=index * 0, index=index, view_number=0, height=33, width=33)
+    crops, draws = pictures(16, 33), table_9_params(16)
     plain = replace(draws, operations=draws.operations[:, :0], levels=draws.levels[:, :0])
     for views in (augment.make_views, augment.make_views_torch):
         expected = views(randaugment(crops, draws), plain, IMAGENET_MEAN, IMAGENET_STD)

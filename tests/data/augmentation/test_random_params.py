@@ -264,7 +264,7 @@ def test_all_operations_of_randaugment_are_equally_likely() -> None:
     view = named_views("randaugment").first
     d = drawn(view, np.arange(MANY))
     assert d.operations.shape == d.levels.shape == (MANY, 2)
-    assert set(np.unique(d.levels)) == {-9, 9}
+    assert set(np.unique(d.levels)) == {-27, 27}
     pairs = np.bincount(_pair(d), minlength=(2 * RANDAUGMENT_OPERATIONS) ** 2)
     assert chisquare(pairs).pvalue > 1e-6
     one = drawn(replace(view, operations=1), np.arange(MANY))
