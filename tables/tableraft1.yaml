@@ -76,6 +76,8 @@ source: Shi et al. 2020 (arXiv 2011.10944), Table 1; three seeds, with a ± that
 notes:
   - Lower is better for the align and uniform losses, which are means over the last 10 epochs.
   - The untrained encoder has no align and uniform losses, because these losses are measured during pretraining.
+  - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
+    nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). A higher result need not be a fault.
 doubts:
   - BYOL's top-1 accuracy is 64.32 in this table, but 68.08 ± 0.84 in the text of the RAFT paper.
   - Our copy of the RAFT paper is a damaged scan. From it, we reconstructed the uniform losses of BYOL, BYOL-LP,

@@ -75,6 +75,8 @@ source: Shi et al. 2020 (arXiv 2011.10944), Table 3; three seeds, with a ± that
 notes:
   - Lower is better for the align and uniform losses.
   - The untrained encoder has no align and uniform losses, because these losses are measured during pretraining.
+  - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
+    nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). A higher result need not be a fault.
 doubts:
   - The uniform losses of RAFT-LP with weight -1 and of BYOL'-NP with weight 1 are -2.25 and -0.12 in this table, but
     -2.23 and -0.10 in Table 1 of the RAFT paper.

@@ -11,4 +11,4 @@ learning_rates: [5.0e-4]
 momentum: 0.9
 epochs: 100
 batch: 512
-precision: bfloat16
+precision: float32   # as in the pretraining

@@ -10,4 +10,4 @@ objective:
   {name: bootstrap, predictor: true, target: ema, tau_base: 0.996, tau_schedule: constant, beta: 0.0, temperature: null}
 optimizer: {name: adam, base_lr: 3.0e-4, weight_decay: 0.0, momentum: 0.9, trust: null}
 schedule: {epochs: 300, warmup_epochs: 0, update_batch: 128, statistics_batch: 128, decay: none}
-precision: bfloat16   # like the BYOL paper's TPUs, which multiply in bfloat16
+precision: float32   # the paper's alignments go down to 1e-10, which is below the rounding errors of bfloat16

@@ -385,6 +385,13 @@ def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) ->
 
 
 @pytest.mark.parametrize("profile", profile_names())
+def test_raft_computes_in_float32(profile: str) -> None:
+    """Check that no profile runs RAFT in bfloat16, whose rounding errors exceed the paper's smallest alignments."""
+    (replicate,) = expand_table("raft3", profile, 1, "byol_prime_np_1.0").replicates
+    assert [spec.precision for spec in (replicate.subject, replicate.evaluation)] == ["float32", "float32"]
+
+
+@pytest.mark.parametrize("profile", profile_names())
 def test_raft_s_runs_are_the_same_at_full_scale(profile: str) -> None:
     """Check that the RAFT paper's runs are the same at all profiles that train on CIFAR-10 at full scale."""
     expansion = expand_table("raft1", profile, 1)

@@ -174,7 +174,11 @@ def test_the_stated_precision() -> None:
         for of in ("recipes", "evaluations")
         for name in experiment_file_names(of)
     ]
-    kinds = {file.get("kind", "pretrain"): file["precision"] for file in files if "precision" in file}
+    single = [file.get("evaluation", file["data"]["dataset"]) for file in files if file.get("precision") == "float32"]
+    assert single == ["cifar10", "linear_raft"], "the recipe and the evaluation of the RAFT paper"
+    assert "RAFT" in exceptions
+    others = [file for file in files if file.get("precision", "float32") != "float32"]
+    kinds = {file.get("kind", "pretrain"): file["precision"] for file in others}
     assert {kind for kind in kinds if kind in exceptions.lower()} == {k for k, used in kinds.items() if used == "tf32"}
     assert set(kinds.values()) == {"tf32", "bfloat16"}
     assert "`precision: bfloat16`" in text
