@@ -32,6 +32,8 @@ settings:
   - {of: recipes/simclr_r50_300ep, field: schedule.epochs, paper: 300}
   - {of: recipes/simclr_r50_300ep, field: objective.temperature, paper: 0.1}
   - {of: recipes/simclr_r50_300ep, field: model.projector}
+  - {of: recipes/simclr_r50_1000ep, field: optimizer.base_lr}
+  - {of: recipes/simclr_r50_1000ep, field: optimizer.weight_decay}
   - {of: recipes/simclr_r50_1000ep, field: objective.temperature, paper: 0.1}
   - {of: recipes/simclr_r50_1000ep_places365, field: objective.temperature, paper: 0.1}
   - {of: recipes/supervised_r50, field: schedule.epochs, paper: 200}
@@ -55,13 +57,13 @@ settings:
   - {of: evaluations/linear_imagenet, field: batch, paper: 1024, released: 4096}
   - {of: evaluations/linear_imagenet, field: momentum, paper: 0.9, released: 0.9}
   - {of: evaluations/linear_imagenet, field: learning_rates, paper: [0.4, 0.3, 0.2, 0.1, 0.05], released: [0.2]}
-  - {of: evaluations/finetune_semi, field: epochs, paper: [30, 50]}
-  - {of: evaluations/finetune_semi, field: batch, paper: 1024}
-  - {of: evaluations/finetune_semi, field: momentum, paper: 0.9}
-  - {of: evaluations/finetune_semi, field: weight_decays, paper: [0.0]}
-  - {of: evaluations/finetune_semi, field: learning_rates, paper: [0.01, 0.02, 0.05, 0.1, 0.005]}
-  - {of: evaluations/finetune_imagenet, field: epochs, paper: [30, 50]}
-  - {of: evaluations/finetune_imagenet, field: learning_rates, paper: [0.01, 0.02, 0.05, 0.1, 0.005]}
+  - {of: evaluations/finetune_semi, field: epochs, paper: [30, 50], released: 80}
+  - {of: evaluations/finetune_semi, field: batch, paper: 1024, released: 4096}
+  - {of: evaluations/finetune_semi, field: momentum, paper: 0.9, released: 0.9}
+  - {of: evaluations/finetune_semi, field: weight_decays, paper: [0.0], released: [0.0]}
+  - {of: evaluations/finetune_semi, field: learning_rates, paper: [0.01, 0.02, 0.05, 0.1, 0.005], released: 0.2}
+  - {of: evaluations/finetune_imagenet, field: epochs, paper: [30, 50], released: 80}
+  - {of: evaluations/finetune_imagenet, field: learning_rates, paper: [0.01, 0.02, 0.05, 0.1, 0.005], released: 0.2}
   - {of: evaluations/linear_places365, field: epochs, paper: 80}
   - {of: evaluations/linear_places365, field: batch, paper: 1024}
   - {of: evaluations/linear_places365, field: learning_rates, paper: [0.4, 0.3, 0.2, 0.1, 0.05]}

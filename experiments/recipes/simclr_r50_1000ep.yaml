@@ -1,5 +1,7 @@
 # SimCLR as in its own paper, trained like BYOL for 1000 epochs: the rows `SimCLR (repro)` of the transfer tables.
 # Expect 90.5 top-1 on CIFAR-10 under linear evaluation (Table 3). The paper prints no ImageNet accuracy for this run.
+# Not stated in the paper and chosen here: BYOL's learning rate and weight decay for 1000 epochs. The SimCLR paper has
+# 0.3 and 1e-6.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}
 model: {encoder: resnet50, width: 1, norm: batch, projector: [2048, 128], predictor: null, output_norm: true}

@@ -137,6 +137,10 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
     ),
     "Random init": lambda: (declared("evaluations/transfer_scratch", "steps"),),
     "RandAugment": lambda: (RANDAUGMENT_OPERATIONS, declared("views/randaugment", "first.magnitude")),
+    "SimCLR at 1000 epochs": lambda: (
+        declared("recipes/simclr_r50_1000ep", "optimizer.base_lr"),
+        f"{declared('recipes/simclr_r50_1000ep', 'optimizer.weight_decay'):.7f}",
+    ),
     "detection: anchors": lambda: (
         min(declared("evaluations/detection_voc", "anchors")),
         max(declared("evaluations/detection_voc", "anchors")),
@@ -163,6 +167,16 @@ def test_handwritten_rows_state_what_the_code_does(title: str) -> None:
     """Check that the handwritten rows of docs/deviations.md agree with the specs, datasets and networks of the code."""
     words = set(re.findall(r"\w+(?:[./]\w+)*", row(title).replace(",", "")))
     assert set(map(str, FACTS[title]())) <= words
+
+
+def test_fine_tuning_is_not_called_absent_from_the_release() -> None:
+    """Check that the page knows of the release's fine-tuning on ImageNet (byol/eval_experiment.py)."""
+    lines = DOCUMENT.read_text(encoding="utf-8").splitlines()
+    starts = ("| fine-tuning (", "| fine-tuning: batch", "| `finetune_semi` | `momentum`", "| `finetune_imagenet`")
+    released = [line.split(" | ")[-2] for line in lines if line.startswith(starts)]
+    assert len(released) >= len(starts)
+    assert "absent" not in released
+    assert "`freeze_backbone" in released[0]
 
 
 def test_the_stated_precision() -> None:
