@@ -21,6 +21,7 @@ from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, ScoredTask
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.context import RunContext
+from harness.execution.dataset_check import check_dataset_unchanged, check_opened_dataset
 from harness.execution.local_copies import open_run_dataset
 from harness.execution.rehearsal import RehearsalObserver
 from harness.execution.run_observer import RunObserver, skip_takeover_check
@@ -28,6 +29,7 @@ from harness.specs.base import RunSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.code_digest import code_digest
+from harness.tracking.inputs import output_digest, read_inputs
 from harness.tracking.record import CodeVersion, Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
@@ -55,8 +57,10 @@ class ActiveRun:
 
     @cached_property
     def dataset(self) -> Dataset:
-        """Return the dataset on which the run works."""
-        return open_run_dataset(self.spec.data.dataset, self.context, self.observer)
+        """Return the dataset on which the run works; raise DataError if it is not the one that the run's key names."""
+        dataset = open_run_dataset(self.spec.data.dataset, self.context, self.observer)
+        check_opened_dataset(dataset, self.spec, self.record)
+        return dataset
 
     @cached_property
     def training_spec(self) -> RunSpec:
@@ -116,7 +120,9 @@ class ActiveRun:
         return replace(self.record, state="diverged", error=str(divergence), results=finite)
 
     def end(self, record: Record) -> Record:
-        """Write the final record, with the cost of the run added, and return it."""
+        """Write the final record, with the cost of the run and the digest of its output added, and return it."""
+        check_dataset_unchanged(Path(self.context.data), self.spec, self.record)
+        record = replace(record, output=output_digest(record))
         world, _ = world_and_rank()
         observer, spent_s = self.observer, self.observer.spent_s
         cost = {"wall_s": spent_s, "worker_s": spent_s * world}
@@ -158,12 +164,13 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     If the run has already ended, return its record instead; if another process is working on the run, return None. The
     run stops early once `stop_requested` returns True.
     """
-    runs = RunsFolder(Path(context.runs))
+    runs = RunsFolder(Path(context.runs), Path(context.data))
     spec = read_spec(runs, key, RunSpec)
     own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
 
     def begin() -> tuple[Record, Path | None] | None:
-        begun = begin_attempt(runs, key, lambda before: _first_record(spec, key, context, before))
+        inputs = read_inputs(runs, spec)
+        begun = begin_attempt(runs, key, lambda before: _first_record(spec, key, context, inputs, before), inputs)
         if not isinstance(begun, Attempt):
             return None if begun is None else (begun, None)
         own.append(begun)
@@ -194,10 +201,11 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     return ActiveRun(spec, record, runs, folder, attempt, observer, context)
 
 
-def _first_record(spec: RunSpec, key: str, context: RunContext, before: Record | None) -> Record:
-    """Return the first record of a new attempt; a run that was retired (`harness retire`) starts from the beginning."""
+def _first_record(
+    spec: RunSpec, key: str, context: RunContext, inputs: dict[str, str], before: Record | None
+) -> Record:
+    """Return the first record of a new attempt, which continues from the attempt with the record `before`."""
     code = code_digest()
-    before = None if before is None or before.state == "retired" else before
     return Record(
         key=key,
         kind=spec.kind,
@@ -210,6 +218,8 @@ def _first_record(spec: RunSpec, key: str, context: RunContext, before: Record |
             for version in (before.code_versions if before else ())
             if version != CodeVersion(context.commit, code)
         ),
+        # an input that is missing at the moment keeps the digest with which the checkpoints were made
+        inputs=inputs | (before.inputs if before else {}),
         environment=_environment(context, world_and_rank()[0]),
         started_unix_s=before.started_unix_s if before else time.time(),
     )

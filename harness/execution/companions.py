@@ -12,6 +12,8 @@ from pathlib import Path
 
 from harness.execution.active_run import ActiveRun, start_run
 from harness.specs.base import RunSpec
+from harness.tracking.attempt import must_start_again
+from harness.tracking.inputs import read_inputs
 from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.spec_file import read_spec
 from harness.training.checkpoint import Checkpoints
@@ -34,16 +36,14 @@ def start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bo
 def _can_accompany(leader: ActiveRun, key: str) -> bool:
     runs = leader.runs
     try:
-        record = runs.read(key)
+        record, spec = runs.read(key), read_spec(runs, key, RunSpec)
+        record = None if record is None or must_start_again(record, read_inputs(runs, spec)) else record
     except RecordError:  # the user has to look at the damaged record first
         return False
     if record is not None and record.state in FINISHED_STATES:
         return False
-    step = _resume_step(runs.attempt_folder(key)) if record is not None and record.state != "retired" else 0
-    return (
-        step == _resume_step(leader.folder)
-        and read_spec(runs, key, RunSpec).shared_features == leader.spec.shared_features
-    )
+    step = 0 if record is None else _resume_step(runs.attempt_folder(key))
+    return step == _resume_step(leader.folder) and spec.shared_features == leader.spec.shared_features
 
 
 def _resume_step(folder: Path) -> int:

@@ -21,9 +21,12 @@ def load_encoder(runs: RunsFolder, key: str) -> ResNet:
         torch.manual_seed(spec.initial_seed)
         return build_encoder(spec)
     encoder = build_encoder(spec)
-    remedy, sha256 = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again", None
+    remedy = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again"
     if isinstance(spec, ImportedEncoderSpec):
         remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
+    else:  # evaluations take the digest of their encoder from this record, so the file must have these weights
+        record = runs.read(key)
+        sha256 = record.output if record is not None else ""
     encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / "encoder.safetensors", remedy, sha256))
     return encoder
 

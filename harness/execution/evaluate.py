@@ -32,6 +32,7 @@ from harness.evaluation.selection import (
 )
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
+from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import EncoderSpec
 from harness.specs.candidate import as_candidate
 from harness.specs.choice import ChoiceSpec
@@ -113,7 +114,8 @@ def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
     cost = run.train(task)
     if spec.epochs is not None and run.ranks.plan.rank == 0:
         task.save_network(run.folder / NETWORK_FILE)
-    return run.done_record(EvaluationResult(task.results(), {}), cost)
+    record = run.done_record(EvaluationResult(task.results(), {}), cost)
+    return replace(record, output=tensors_sha256(task.network.state_dict()))
 
 
 def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:

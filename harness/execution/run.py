@@ -30,6 +30,7 @@ from harness.execution.progress_file import read_progress
 from harness.execution.run_observer import never_stop
 from harness.methods.supervised import Supervised
 from harness.models.resnet import enable_recomputation
+from harness.models.tensor_files import tensors_sha256
 from harness.specs.datasets import register_own_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
@@ -148,13 +149,14 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / "encoder.safetensors")
+    output = tensors_sha256(task.state.method.encoder.state_dict())
     results, flags = task.results(), task.collapse_flags()
     if isinstance(task.state.method, Supervised):
         accuracy = supervised_test_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
         results |= accuracy
         flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
-    environment = run.record.environment | {"compiled": compiled}
-    return replace(run.record, state="done", results=results, flags=flags, cost=cost, environment=environment)
+    record = replace(run.record, output=output, environment=run.record.environment | {"compiled": compiled})
+    return replace(record, state="done", results=results, flags=flags, cost=cost)
 
 
 def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:

@@ -44,7 +44,7 @@ class Site:
 
     @property
     def runs(self) -> RunsFolder:
-        return RunsFolder(self.home / "runs")
+        return RunsFolder(self.home / "runs", self.data)
 
     @property
     def rehearsal(self) -> Site:

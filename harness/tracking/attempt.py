@@ -5,7 +5,7 @@
 - An attempt ends when the file record.json is created in its folder, which is possible only once. Usually, the process
   that executes the run creates record.json, with the results. If the process that executes a run seems to be dead,
   another process creates record.json as a link to started.json, and can then take over the run.
-- Attempt N + 1 begins only after attempt N has ended without a result.
+- Attempt N + 1 begins only after attempt N has ended without a result, or with a result whose inputs have changed.
 
 A process may be frozen, and continue after another process has taken over its run. The frozen process can then write
 only to the folder of its own attempt, which is no longer read. The frozen process cannot change how this attempt has
@@ -19,7 +19,7 @@ import os
 import shutil
 import time
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -32,6 +32,7 @@ from harness.core.atomic_write import (
     temporary_path,
     write_json,
 )
+from harness.tracking.inputs import inputs_differ
 from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.record_file import add_checksum
@@ -78,17 +79,22 @@ class Attempt:
         return TakenOverError(f"{self.folder} was taken over by another process; this process stops")
 
 
-def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None], Record]) -> Attempt | Record | None:
+def begin_attempt(
+    runs: RunsFolder, key: str, started: Callable[[Record | None], Record], inputs: Mapping[str, str] | None = None
+) -> Attempt | Record | None:
     """Begin the next attempt at a run and return it.
 
     If the run has already ended, return its record instead; if another process is working on the run, return None. The
-    function `started` is called with the last record of the run, or None, and returns the first record of the new
-    attempt.
+    function `started` is called with the record from which the run continues, or None, and returns the first record of
+    the new attempt. A run starts from the beginning if it was retired, or if the digests of its `inputs` are not those
+    of its last attempt, which then keeps all its files.
     """
     run_folder, previous_folder = runs.run_folder(key), runs.attempt_folder(key)
     if not end_dead_attempt(previous_folder):
         return None
     previous = runs.read(key)
+    continues = previous is None or not must_start_again(previous, inputs or {})
+    previous = previous if continues else None
     if previous is not None and previous.state in FINISHED_STATES:
         return previous
     record = replace(started(previous), losses=_count_deaths(previous_folder, previous))
@@ -98,7 +104,6 @@ def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None],
         temporary_path(run_folder / uuid.uuid4().hex),
         run_folder / f"attempt-{attempt_number(previous_folder) + 1}",
     )
-    continues = previous is None or previous.state != "retired"
     try:
         prepared.mkdir(parents=True)
         if continues:
@@ -118,6 +123,11 @@ def begin_attempt(runs: RunsFolder, key: str, started: Callable[[Record | None],
     attempt.end(failed)
     attempt.release()
     return failed
+
+
+def must_start_again(record: Record, inputs: Mapping[str, str]) -> bool:
+    """Return whether nothing of a run's last attempt can be used, given the digests of the run's inputs."""
+    return record.state == "retired" or inputs_differ(record.inputs, inputs)
 
 
 def attempt_is_over(folder: Path) -> bool:

@@ -50,6 +50,8 @@ class MemoryStore:
             flags=dict(record.flags),
             labels={**before.labels, **labels},
             intact=True,
+            inputs=dict(record.inputs),
+            output=record.output,
         )
         self.runs[record.key] = stored
         return stored

@@ -10,6 +10,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -119,7 +120,8 @@ class MlflowStore:
                     if error.error_code != DELETED_RUN_ERROR or not retries_left:
                         raise
         results, flags = dict(record.results), dict(record.flags)
-        return TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment_id)
+        sent = TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment_id)
+        return replace(sent, inputs=dict(record.inputs), output=record.output)
 
     def _put(
         self, client: Any, record: Record, points: Sequence[MetricPoint], tags: Mapping[str, str], drop_count: int

@@ -26,21 +26,28 @@ CREATION_TAGS = (STARTED_TAG, "harness.forgotten")
 # the beginnings of the names of tags that only some finished runs have
 OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", "harness.flag.")
 _FLAG_PREFIX = "harness.flag."
+_INPUTS_PREFIX = "harness.inputs."
+_OUTPUT_TAG = "harness.output"
+INPUTS_PER_TAG = 100  # a tag has at most 5000 characters, and a choice may have hundreds of candidates
 
 
 def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
     tags = {
         "harness.kind": record.kind,
         _STATE_TAG: record.state,
-        _DIGEST_TAG: _digest(record.state, record.results, record.flags),
+        _DIGEST_TAG: _digest(record.state, record.results, record.flags, record.inputs, record.output),
         "harness.seed": str(record.spec.get("seed", "")),
         "harness.commit": record.commit,
         "harness.code": record.code,
+        _OUTPUT_TAG: record.output,
         STARTED_TAG: repr(record.started_unix_s),
         "harness.forgotten": str(drop_count),
         "harness.stamp": stamp,
     }
     tags.update({f"{_FLAG_PREFIX}{flag}": str(value).lower() for flag, value in record.flags.items()})
+    inputs = [f"{name}={digest}" for name, digest in sorted(record.inputs.items())]
+    for start in range(0, len(inputs), INPUTS_PER_TAG):
+        tags[f"{_INPUTS_PREFIX}{start}"] = " ".join(inputs[start : start + INPUTS_PER_TAG])
     if record.selection:
         tags["harness.selection"] = ", ".join(f"{what}={value}" for what, value in record.selection.items())[:4900]
     if record.error:
@@ -61,19 +68,25 @@ def parse_mlflow_run(
         tag.removeprefix(_FLAG_PREFIX): value == "true" for tag, value in tags.items() if tag.startswith(_FLAG_PREFIX)
     }
     state, stamp = tags.get(_STATE_TAG, "running"), tags.get("harness.stamp", "")
-    intact = tags.get(_DIGEST_TAG) == _digest(state, results, flags)
-    return TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, intact)
+    entries = " ".join(value for tag, value in tags.items() if tag.startswith(_INPUTS_PREFIX)).split()
+    inputs = {name: digest for name, _, digest in (entry.partition("=") for entry in entries)}
+    output = tags.get(_OUTPUT_TAG, "")
+    intact = tags.get(_DIGEST_TAG) == _digest(state, results, flags, inputs, output)
+    return TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, intact, inputs, output)
 
 
 def _restore_infinity(value: float) -> float:
     return math.copysign(math.inf, value) if abs(value) >= MLFLOW_INFINITY else value
 
 
-def _digest(state: str, results: Mapping[str, float], flags: Mapping[str, bool]) -> str:
+def _digest(
+    state: str, results: Mapping[str, float], flags: Mapping[str, bool], inputs: Mapping[str, str], output: str
+) -> str:
     """Return a hash of all values that reports use, by which a report notices if numbers were changed in MLflow."""
     # adding 0.0 turns -0.0 into 0.0, so that both give the same hash
     numbers = sorted((name, repr(_restore_infinity(value) + 0.0)) for name, value in results.items())
-    return hashlib.sha256(repr((state, numbers, sorted(flags.items()))).encode()).hexdigest()[:16]
+    digests = (sorted(inputs.items()), output) if inputs or output else ()  # runs of earlier versions have none
+    return hashlib.sha256(repr((state, numbers, sorted(flags.items()), *digests)).encode()).hexdigest()[:16]
 
 
 def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], start_time: float | None) -> str | None:

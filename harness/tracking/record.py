@@ -39,6 +39,8 @@ class Record:
     Attributes:
         commit, code: the commit and the digest of the code that computed the last part of the run.
         earlier: the code that computed earlier parts, if the run was interrupted.
+        inputs: a digest of everything from which the run was made, by the names that tracking/inputs.py explains.
+        output: a digest of what the run has made, which other runs record among their inputs.
         results: the results of the run by the name of the metric; accuracies are in percent.
         cost: what the run has cost, such as seconds and updates.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
@@ -53,6 +55,8 @@ class Record:
     commit: str
     code: str = ""
     earlier: tuple[CodeVersion, ...] = ()
+    inputs: dict[str, str] = field(default_factory=dict)
+    output: str = ""
     environment: dict[str, Any]
     started_unix_s: float
     ended_unix_s: float | None = None

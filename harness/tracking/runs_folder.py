@@ -41,11 +41,12 @@ FEATURES_FOLDER = "features"
 class RunsFolder:
     """The folder of all runs, which must be on storage that all nodes share.
 
-    Each run has a folder named after its key.
+    Each run has a folder named after its key. `datasets` is the folder of prepared datasets, with which the inputs of
+    the runs are compared; None if it is not at hand.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder
+    def __init__(self, folder: Path, datasets: Path | None = None) -> None:
+        self.path, self.datasets = folder, datasets
 
     def run_folder(self, key: str) -> Path:
         """Return the folder of a run, which contains its spec and its attempts.

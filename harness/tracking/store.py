@@ -34,6 +34,9 @@ class TrackedRun:
     experiment: str = ""
     # False if the state or the results were changed in MLflow after the harness had sent them
     intact: bool = True
+    # the digests of what the run was made from, and of what it has made, as in its record
+    inputs: dict[str, str] = field(default_factory=dict)
+    output: str = ""
 
 
 class TrackingStore(Protocol):

@@ -1,0 +1,140 @@
+"""Say what a run is made from, and find the results whose inputs have changed since.
+
+A key names the encoder, the candidates and the dataset of a run, but not their content: a pretraining can be deleted
+and executed again, and a dataset can be prepared again from other files. A record therefore holds a digest of each
+input, under one of these names:
+
+- `run:KEY`: the `output` in the record of a pretraining or a candidate; empty if that run has recorded none.
+- `dataset:NAME:VERSION:SPLIT_ID:STORE`: the images, labels and splits of a prepared dataset. A further `:LIST` stands
+  for a list of its images, such as `simclr-1`.
+- `method` and `imported`: the file of an own method, and the weights of an imported encoder. They cannot change,
+  because the key depends on them, and a run checks them when it loads them.
+
+Only recorded digests are compared, so no weights or images are read.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from harness.specs.base import EncoderSpec, RunSpec, subject_key
+from harness.specs.datasets import MANIFEST
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.record import FINISHED_STATES, Record
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import read_spec
+from harness.tracking.store import TrackedRun
+
+OUTDATED = "outdated"  # the state in which a finished run is shown if its inputs have changed; no record has this state
+# the fields by which both a spec and a manifest say which dataset they mean
+DATASET_FIELDS = ("dataset", "version", "split_id", "store")
+_SPLITS = ("train", "valid", "test")
+_RUN_INPUT = re.compile(r"run:([0-9a-f]+)")
+_DATASET_INPUT = re.compile(r"dataset:([\w.-]+):.*")
+
+
+def read_inputs(runs: RunsFolder, spec: RunSpec) -> dict[str, str]:
+    """Return the digest of each input of a run as it is now; a dataset that is not prepared is left out."""
+    dataset = ":".join(["dataset", *(str(getattr(spec.data, name)) for name in DATASET_FIELDS)])
+    prepared = read_dataset_digests(runs.datasets, spec.data.dataset)
+    inputs = {name: prepared[name] for name in (dataset, f"{dataset}:{spec.training_split}") if name in prepared}
+    if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
+        inputs["method"] = spec.objective.method.sha256
+    subject = subject_key(spec)
+    keys = [key for key in spec.needs if key != subject]
+    if subject is not None and (runs.run_folder(subject) / "spec.json").exists():
+        encoder = read_spec(runs, subject, EncoderSpec)
+        if isinstance(encoder, ImportedEncoderSpec):
+            inputs["imported"] = encoder.tensors_sha256
+        elif isinstance(encoder, PretrainSpec):
+            keys.append(subject)
+    for key in keys:
+        record = runs.read(key)
+        inputs[f"run:{key}"] = record.output if record is not None and record.state in FINISHED_STATES else ""
+    return inputs
+
+
+def inputs_differ(recorded: Mapping[str, str], current: Mapping[str, str]) -> bool:
+    """Return whether another input has taken the place of a recorded one; an input that is missing now has not."""
+    return any(current.get(name) and current[name] != digest for name, digest in recorded.items())
+
+
+def read_dataset_digests(datasets: Path | None, name: str) -> dict[str, str]:
+    """Return the digests of a dataset in the folder `datasets`; none if the dataset cannot be read there."""
+    try:
+        return {} if datasets is None else dataset_digests(json.loads((datasets / name / MANIFEST).read_bytes()))
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return {}  # a run that needs the dataset says what is wrong when it opens it
+
+
+def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
+    """Return the digests of a dataset and of its further lists of images, from the hashes in its manifest.
+
+    The names of images and classes do not count, because no result depends on them.
+    """
+    dataset = ":".join(["dataset", *(str(manifest[name]) for name in DATASET_FIELDS)])
+    files = {name: file["sha256"] for name, file in manifest["files"].items() if name.endswith(".beton")}
+    lists = {name: listed["sha256"] for name, listed in manifest["lists"].items()}
+    further = {f"{dataset}:{name}": sha256[:16] for name, sha256 in lists.items() if name not in _SPLITS}
+    return {dataset: _digest([files, [lists[split] for split in _SPLITS]]), **further}
+
+
+def output_digest(record: Record) -> str:
+    """Return the digest of what a run has made, given a record whose `output` is the hash of the weights it has saved.
+
+    For a pretraining, this is the hash of its encoder alone, so that the same weights keep their evaluations.
+    """
+    if record.kind == "pretrain" and record.state == "done":
+        return record.output
+    return _digest([record.state, record.results, record.output])
+
+
+def input_keys(run: Record | TrackedRun) -> list[str]:
+    """Return the keys of the runs from which a run was made."""
+    return [match[1] for name in run.inputs if (match := _RUN_INPUT.fullmatch(name))]
+
+
+class InputCheck:
+    """Finds the finished runs that are outdated; it reads each run and each dataset only once.
+
+    A run is outdated unless all runs from which it was made are finished, have the recorded output, and are not
+    outdated themselves. It is also outdated if its dataset has other content now. A dataset that is not at hand makes
+    no run outdated, because results are often read on other machines, or after the images were deleted.
+    """
+
+    def __init__(self, find_run: Callable[[str], Record | TrackedRun | None], datasets: Path | None) -> None:
+        self._find_run, self._datasets = find_run, datasets
+        self._outputs: dict[str, str | None] = {}
+        self._dataset_digests: dict[str, dict[str, str]] = {}
+
+    def is_outdated(self, run: Record | TrackedRun) -> bool:
+        if run.state not in FINISHED_STATES:
+            return False
+        if any(self._current_output(key) != run.inputs[f"run:{key}"] for key in input_keys(run)):
+            return True
+        datasets = {match[1] for name in run.inputs if (match := _DATASET_INPUT.fullmatch(name))}
+        return any(inputs_differ(run.inputs, self._current_digests(dataset)) for dataset in datasets)
+
+    def _current_output(self, key: str) -> str | None:
+        """Return the output of a run; None if the run is not finished, or is outdated."""
+        if key not in self._outputs:
+            run = self._find_run(key)
+            self._outputs[key] = None  # ends the recursion if edited runs name each other as inputs
+            if run is not None and run.state in FINISHED_STATES and not self.is_outdated(run):
+                self._outputs[key] = run.output
+        return self._outputs[key]
+
+    def _current_digests(self, dataset: str) -> dict[str, str]:
+        if dataset not in self._dataset_digests:
+            self._dataset_digests[dataset] = read_dataset_digests(self._datasets, dataset)
+        return self._dataset_digests[dataset]
+
+
+def _digest(content: object) -> str:
+    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:16]
