@@ -12,6 +12,7 @@ from harness.commands.planning import plan_runs
 from harness.commands.results import read_results_without_sync
 from harness.planning.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
+from harness.tracking.inputs import OUTDATED, InputCheck
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -31,7 +32,8 @@ def explain(address: str, profile: str, json: bool) -> int:
     else:
         record = site.runs.read(resolve_run_key(address, profile, site.runs))
         assert record is not None, "resolve_run_key has found the record of this run"
-        facts = asdict(record)
+        outdated = InputCheck(site.runs.read, site.runs.datasets).is_outdated(record)
+        facts = asdict(record) | ({"state": OUTDATED} if outdated else {})
         text_lines = format_tree(facts, 0)
     if json:
         return print_json(facts)

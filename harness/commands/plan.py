@@ -10,7 +10,7 @@ from typing import Any
 
 from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
 from harness.commands.output import pluralize, print_json, print_line, print_table, text_table
-from harness.commands.planning import plan_runs, print_size_differences, warn_of_changed_code
+from harness.commands.planning import plan_runs, print_size_differences, warn_of_changed_code, warn_of_outdated_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
@@ -122,6 +122,7 @@ def _estimate(options: PlanOptions) -> _Estimate:
     site = read_site()
     plan = plan_runs(expansions, options.profile, site, options.gpu)
     warn_of_changed_code(plan)
+    warn_of_outdated_runs(plan)
     names = [expansion.table for expansion in expansions]
     purchase = None if options.budget_gpu_hours is None else select_within_budget(plan, names, options.budget_gpu_hours)
     bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}

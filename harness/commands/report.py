@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.commands.arguments import add_profile, add_seeds, add_table_names
 from harness.commands.datasets import inspect_datasets
-from harness.commands.planning import plan_runs
+from harness.commands.planning import plan_runs, warn_of_outdated_runs
 from harness.commands.rendering import (
     ReportDestination,
     read_layouts,
@@ -53,6 +53,7 @@ def report(names: Sequence[str], profile: str, seeds: int | None, source: str | 
     expansions = expand_tables(selection, profile, seeds)
     site = read_site()
     plan = plan_runs(expansions, profile, site, measured=False)
+    warn_of_outdated_runs(plan)
     render_report_from_home(selection, read_layouts(selection, expansions), expansions, plan, profile, site)
     return 0
 

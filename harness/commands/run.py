@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from harness.commands.arguments import NAMES_HELP, add_cells, add_profile, add_seeds
 from harness.commands.datasets import ensure_datasets, table10_datasets
 from harness.commands.output import print_line, print_warning
-from harness.commands.planning import plan_runs
+from harness.commands.planning import plan_runs, warn_of_outdated_runs
 from harness.commands.rendering import check_report_folders, read_layouts, render_report_from_home, report_folder
 from harness.commands.results import open_store
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
@@ -58,6 +58,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
             retire_run(site.runs, run.key, "its code has changed since then")
         print_line(f"to be repeated: {', '.join(run_title(run) for run in changed)}")
         plan = plan_runs(chosen, profile, site)
+    warn_of_outdated_runs(plan)
     full_plan = plan_runs(expansions, profile, site, measured=False) if cell else plan
     ready = ensure_datasets(plan, table10_datasets(layouts, profile).values(), site)
     outcome, records, ready_s = None, {}, time.monotonic() - started

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from harness.commands.arguments import add_json, add_selection
 from harness.commands.output import print_json, print_line
-from harness.commands.planning import plan_runs, warn_of_changed_code
+from harness.commands.planning import plan_runs, warn_of_changed_code, warn_of_outdated_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.core.units import format_duration
 from harness.planning.progress import describe_run_counts, read_snapshots, run_title
@@ -26,6 +26,7 @@ def status(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence
     expansions = filter_cells(expand_tables(parse_table_names(names), profile, seeds), cell)
     plan = plan_runs(expansions, profile, site)
     warn_of_changed_code(plan)
+    warn_of_outdated_runs(plan)
     board = read_snapshots(plan, site.runs)
     if json:
         return print_json(

@@ -25,6 +25,7 @@ from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import KEY_LENGTH
 from harness.tracking.attempt import RunBusyError, find_busy_attempts
+from harness.tracking.inputs import InputCheck
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
@@ -51,11 +52,11 @@ def train_spec_file(spec: Path, device: str, threads: int, home: Path, data: Pat
         parsed = read_spec(RunsFolder(folder.parent), folder.name)  # the key shows whether the file has changed
     if isinstance(parsed, PretrainSpec) and parsed.objective.method is not None:
         read_method_copy(spec.with_name(METHOD_COPY_NAME), parsed.objective.method.sha256)
-    runs = RunsFolder(home.resolve() / "runs")
+    runs = RunsFolder(home.resolve() / "runs", (data or home / "data").resolve())
     _check_runnable(spec, parsed, device, runs)
     context = RunContext(
         runs=str(runs.path),
-        data=str((data or home / "data").resolve()),
+        data=str(runs.datasets),
         commit=os.environ.get("HARNESS_COMMIT", "unknown"),
         threads=threads,
         device=device,
@@ -91,8 +92,11 @@ def _check_runnable(path: Path, spec: Spec, device: str, runs: RunsFolder) -> No
             f"{path}: an {which} encoder needs no training; give the spec of a pretraining or an evaluation"
         )
     subject = subject_key(spec)
+    check = InputCheck(runs.read, runs.datasets)
     for key in spec.needs:
         record = runs.read(key)
+        if record is not None and check.is_outdated(record):
+            raise ConfigError(f"{path}: needs {key}, whose inputs have changed since it was trained; train it again")
         if key != subject and (record is None or record.state not in FINISHED_STATES):
             raise ConfigError(f"{path}: needs candidate {key}, which has not finished in {runs.path}; train it first")
     if subject is not None and (subject in spec.needs or spec.retrain_candidates):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Literal
 
@@ -15,11 +15,12 @@ from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import code_has_changed
+from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
 
-RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "missing", "unreadable"]
+RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "outdated", "missing", "unreadable"]
 
 
 @dataclass(frozen=True)
@@ -169,9 +170,9 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     }
     ordered = sorted(specs.items(), key=lambda item: not item[1].is_pretraining)
     all_specs = {**subjects, **specs}
-    planned = []
+    planned, reader = [], _StatusReader(runs, attempt_seems_over)
     for key, spec in ordered:
-        status, record = _read_status_and_record(runs, key, spec, attempt_seems_over)
+        status, record = reader.read(key, spec)
         other_code = record is not None and code_has_changed(record)
         planned.append(
             PlannedRun(
@@ -189,26 +190,35 @@ def read_status(
 
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
     process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
-    count as diverged too, because there is no encoder to evaluate.
+    count as diverged too, because there is no encoder to evaluate. A finished run is `outdated` if its inputs have
+    changed or are gone.
     """
-    return _read_status_and_record(runs, key, spec, is_free)[0]
+    return _StatusReader(runs, is_free).read(key, spec)[0]
 
 
-def _read_status_and_record(
-    runs: RunsFolder, key: str, spec: Spec, is_free: Callable[[Path], bool]
-) -> tuple[RunStatus, Record | None]:
-    """Return the state of a run, and the record from which it was read."""
-    try:
-        record = runs.read(key)
+class _StatusReader:
+    """Reads the states of runs; a record that several runs depend on is read only once."""
+
+    def __init__(self, runs: RunsFolder, is_free: Callable[[Path], bool]) -> None:
+        self._runs, self._is_free, self._read_record = runs, is_free, cache(runs.read)
+        self._check = InputCheck(self._read_record, runs.datasets)
+
+    def read(self, key: str, spec: Spec) -> tuple[RunStatus, Record | None]:
+        """Return the state of a run, and the record from which it was read; None if this record no longer counts."""
+        try:
+            record = self._read_record(key)
+            if record is None or self._check.is_outdated(record):
+                return "diverged" if self._subject_has_diverged(spec) else OUTDATED if record else "missing", None
+        except RecordError:
+            return "unreadable", None
+        if record.state == "running":
+            return "interrupted" if self._is_free(self._runs.attempt_folder(key)) else "running", record
+        return "missing" if record.state == "retired" else record.state, record
+
+    def _subject_has_diverged(self, spec: Spec) -> bool:
         subject = subject_key(spec)
-        subject_record = runs.read(subject) if subject is not None and record is None else None
-    except RecordError:
-        return "unreadable", None
-    if record is None:
-        return "diverged" if subject_record is not None and subject_record.state == "diverged" else "missing", None
-    if record.state == "running":
-        return "interrupted" if is_free(runs.attempt_folder(key)) else "running", record
-    return "missing" if record.state == "retired" else record.state, record
+        record = None if subject is None else self._read_record(subject)
+        return record is not None and record.state == "diverged" and not self._check.is_outdated(record)
 
 
 def total_device_hours(runs: Iterable[PlannedRun]) -> float:

@@ -32,7 +32,7 @@ class RunSnapshot:
     def fraction_done(self) -> float:
         if self.status in FINISHED_STATES:
             return 1.0
-        if self.status == "missing":  # a retired run starts again, so its old progress does not count
+        if self.status in ("missing", "outdated"):  # the run starts again, so its old progress does not count
             return 0.0
         return self.progress.done / self.progress.total if self.progress and self.progress.total else 0.0
 

@@ -10,6 +10,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.redaction import mask_secrets
 from harness.reporting.tables.collect import collect_results
 from harness.specs.base import Spec
+from harness.tracking.inputs import OUTDATED
 from harness.tracking.record import Record
 from harness.tracking.results import Results
 from harness.tracking.store import TrackedRun
@@ -53,9 +54,11 @@ def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, An
     facts: dict[str, Any] = {}
     for source, names in (
         (stored or record, ("state", "results", "flags")),
-        (record, ("selection", "commit", "code", "environment", "cost", "error", "notes")),
+        (record, ("selection", "commit", "code", "inputs", "output", "environment", "cost", "error", "notes")),
     ):
         facts.update({name: value for name in names if (value := getattr(source, name, None))})
+    if facts.get("state") == OUTDATED:  # these are no longer results of the cell, and must not reach a model card
+        facts = {name: value for name, value in facts.items() if name not in ("results", "flags", "selection")}
     if record is not None and record.earlier:
         facts["earlier_commits"] = [origin.commit for origin in record.earlier]
     return facts

@@ -29,7 +29,7 @@ STATUS_POLL_INTERVAL_S = 2.0
 RUNS_PER_POLL = 20  # how many runs of other drivers are read from shared storage at a time
 NODE_POLL_INTERVAL_S = 5.0
 # the possible states of an unfinished run on which no process works
-IDLE_STATUSES: tuple[RunStatus, ...] = ("interrupted", "missing")
+IDLE_STATUSES: tuple[RunStatus, ...] = ("interrupted", "outdated", "missing")
 COORDINATOR_BUNDLE = {"memory": 2.0**20}  # a process that only starts the workers of a run reserves no CPU
 
 

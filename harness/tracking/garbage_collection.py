@@ -11,7 +11,7 @@ from pathlib import Path
 from harness.core.atomic_write import stale_temporary_files
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.lease import find_abandoned, is_abandoned
-from harness.tracking.record import Record, RecordError
+from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.record_file import read_record_file
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RECORD_FILE, RunsFolder, last_attempt_folder
 
@@ -56,7 +56,7 @@ def find_garbage(
 
 
 def find_unreferenced_runs(runs: RunsFolder, ray: Path, referenced: Collection[str]) -> Iterator[Garbage]:
-    """Yield runs that no table of this checkout needs, and finished runs that were retired, with all their results.
+    """Yield runs that no table of this checkout needs, and finished attempts that no longer count, with their results.
 
     Tables of another checkout may still need a run that is yielded here. During a sweep, no runs are yielded, because
     the sweep may be about to use them. Imported encoders are kept, because they cannot be computed again.
@@ -67,9 +67,11 @@ def find_unreferenced_runs(runs: RunsFolder, ray: Path, referenced: Collection[s
         if folder.name in referenced or _is_imported(record):
             yield from (
                 _measure_garbage(attempt, "finished, then retired")
-                for attempt in _retired_attempts(folder)
+                for attempt in _earlier_attempts(folder, ("retired",))
                 if _finished_once(attempt)
             )
+            for attempt in _earlier_attempts(folder, FINISHED_STATES):
+                yield _measure_garbage(attempt, "finished, then repeated with other inputs")
         elif not _is_retired(record) or _finished_once(folder):
             description = (
                 "never started" if record is None else f"{record.kind}, {record.state}, of commit {record.commit[:7]}"
@@ -116,10 +118,10 @@ def _is_retired(record: Record | None) -> bool:
     return record is not None and record.state == "retired"
 
 
-def _retired_attempts(folder: Path) -> list[Path]:
-    """Return the folders of all retired attempts at a run, except the last attempt."""
+def _earlier_attempts(folder: Path, states: Collection[str]) -> list[Path]:
+    """Return the folders of all attempts at a run that have one of these states, except the last attempt."""
     earlier = (path for path in folder.glob("attempt-*") if path != last_attempt_folder(folder))
-    return sorted(path for path in earlier if _record_field(path, "state") == "retired")
+    return sorted(path for path in earlier if _record_field(path, "state") in states)
 
 
 def _finished_once(folder: Path) -> bool:
@@ -145,9 +147,8 @@ def _record_field(folder: Path, field: str) -> object:
 def _garbage_in_run(run_folder: Path, record: Record | None, awaited: bool) -> Iterator[Garbage]:
     """Yield files that can be deleted from the folder of a run, although the run itself is kept."""
     folder = last_attempt_folder(run_folder)
-    yield from (
-        _measure_garbage(attempt, "retired") for attempt in _retired_attempts(run_folder) if not _finished_once(attempt)
-    )
+    retired = _earlier_attempts(run_folder, ("retired",))
+    yield from (_measure_garbage(attempt, "retired") for attempt in retired if not _finished_once(attempt))
     for path in sorted({*stale_temporary_files(run_folder), *stale_temporary_files(folder)}):
         yield _measure_garbage(path, "half-written by a process that was killed")
     for path in sorted(run_folder.glob("attempt-*/checkpoints")):

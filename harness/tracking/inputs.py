@@ -20,7 +20,7 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from harness.specs.base import EncoderSpec, RunSpec, subject_key
 from harness.specs.datasets import MANIFEST
@@ -31,7 +31,8 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.tracking.store import TrackedRun
 
-OUTDATED = "outdated"  # the state in which a finished run is shown if its inputs have changed; no record has this state
+# the state in which a finished run is shown if its inputs have changed; no record has this state
+OUTDATED: Final = "outdated"
 # the fields by which both a spec and a manifest say which dataset they mean
 DATASET_FIELDS = ("dataset", "version", "split_id", "store")
 _SPLITS = ("train", "valid", "test")

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
+from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
@@ -22,7 +24,10 @@ class Results(Protocol):
         ...
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        """Return the requested runs that exist, by key; all numbers of a report come from these runs."""
+        """Return the requested runs that exist, by key; all numbers of a report come from these runs.
+
+        A finished run whose inputs have changed has the state `outdated`.
+        """
         ...
 
     def record(self, key: str) -> Record | None:
@@ -67,19 +72,30 @@ class LiveResults:
         self._store = store
         self._runs = runs
         self._looked_up: dict[str, TrackedRun | None] = dict(known or {})
+        self._check = InputCheck(self._looked_up.get, None if runs is None else runs.datasets)
 
     @property
     def uri(self) -> str:
         return self._store.uri
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        requested = list(dict.fromkeys(keys))
-        unseen = [key for key in requested if key not in self._looked_up]
-        if unseen:
-            start_times = None if self._runs is None else self._runs.start_times(unseen)
-            tracked = self._store.find(unseen if start_times is None else start_times, start_times)
-            self._looked_up.update({key: tracked.get(key) for key in unseen})
-        return {key: stored for key in requested if (stored := self._looked_up[key]) is not None}
+        requested = list(keys)
+        self._look_up(requested)
+        found = {key: stored for key in requested if (stored := self._looked_up[key]) is not None}
+        return {
+            key: replace(run, state=OUTDATED) if self._check.is_outdated(run) else run for key, run in found.items()
+        }
+
+    def _look_up(self, keys: Iterable[str]) -> None:
+        """Look up these runs and all runs from which they were made, with one query for each step back."""
+        visited, wanted = set[str](), set(keys)
+        while wanted:
+            if unseen := sorted(key for key in wanted if key not in self._looked_up):
+                start_times = None if self._runs is None else self._runs.start_times(unseen)
+                tracked = self._store.find(unseen if start_times is None else start_times, start_times)
+                self._looked_up.update({key: tracked.get(key) for key in unseen})
+            visited |= wanted
+            wanted = {key for made in wanted if (run := self._looked_up[made]) for key in input_keys(run)} - visited
 
     def record(self, key: str) -> Record | None:
         with suppress(OSError, RecordError):

@@ -10,6 +10,7 @@ from statistics import fmean
 from harness.config.expanded_table import ExpandedTable
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
@@ -85,7 +86,8 @@ class CurveReader:
         """
         pretrainings = self._pretrainings(table, cell)
         stored = self._results.find([key for _, key in pretrainings.values()])
-        lines = {seed: self._line(key, spec, metric) for seed, (spec, key) in pretrainings.items() if key in stored}
+        current = {key for key, run in stored.items() if run.state != OUTDATED}
+        lines = {seed: self._line(key, spec, metric) for seed, (spec, key) in pretrainings.items() if key in current}
         return LearningCurve(
             lines={seed: line for seed, line in lines.items() if line},
             states={seed: stored[key].state if key in stored else "pending" for seed, (_, key) in pretrainings.items()},

@@ -12,7 +12,7 @@ from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.collect import SeedResult
 from harness.reporting.tables.equivalence import Verdict
 
-NumberStatus = Literal["complete", "partial", "pending", "failed", "diverged", "quoted"]
+NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "quoted"]
 
 
 @dataclass(frozen=True)
@@ -80,6 +80,8 @@ def _status(states: list[str]) -> NumberStatus:
         return "complete"
     if "failed" in states or "not finite" in states:
         return "failed"
+    if "outdated" in states:
+        return "outdated"
     if "diverged" in states:
         return "diverged"
     return "partial" if "done" in states else "pending"

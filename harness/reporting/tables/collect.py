@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
+from harness.tracking.inputs import OUTDATED
 from harness.tracking.results import Results
 from harness.tracking.store import TrackedRun
 
@@ -30,7 +31,7 @@ class SeedResult:
 
     @property
     def state(self) -> str:
-        """Return a single state for all runs of this seed: done, diverged, failed or pending."""
+        """Return a single state for all runs of this seed: done, diverged, failed, outdated or pending."""
         for stored in (self.evaluation, self.subject):
             if stored is not None and stored.state in ("failed", "diverged"):
                 return stored.state
@@ -38,6 +39,8 @@ class SeedResult:
             candidate is not None and candidate.state == "failed" for candidate in self.candidates
         ):
             return "failed"  # a diverged candidate is no failure, because another candidate can be selected
+        if any(stored is not None and stored.state == OUTDATED for stored in (self.evaluation, self.subject)):
+            return OUTDATED
         return "done" if self.evaluation is not None and self.evaluation.state == "done" else "pending"
 
     def value(self, metric: str) -> float | None:
@@ -57,7 +60,7 @@ class SeedResult:
 
     @property
     def collapsed(self) -> bool:
-        return bool(self.subject is not None and self.subject.flags.get("collapsed"))
+        return bool(self.subject is not None and self.subject.state != OUTDATED and self.subject.flags.get("collapsed"))
 
 
 def collect_results(expansion: ExpandedTable, results: Results) -> dict[str, list[SeedResult]]:

@@ -253,4 +253,6 @@ def _describe_status(number: CellNumber) -> str:
     if not number.seeds_required:
         return f"D{data[1:]}" if data else "Data not prepared here"
     state = f"{number.status.capitalize()}, {number.seeds} of {number.seeds_required} seeds finished"
+    if number.status == "outdated":
+        state += "; results are left out, because their encoder or dataset has changed or is gone"
     return f"{state}; {data}" if data else state

@@ -1,0 +1,207 @@
+"""Check with real runs that no result outlives the encoder, the candidates or the dataset from which it was made."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+
+from harness.core.errors import DataError
+from harness.data.preparation import prepare
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.data.readers.digits import read_digits
+from harness.execution import run as run_module
+from harness.execution.active_run import ActiveRun
+from harness.execution.context import RunContext
+from harness.execution.encoders import build_encoder
+from harness.execution.run import execute_run
+from harness.planning.plan import read_status
+from harness.specs.choice import ChoiceSpec
+from harness.specs.datasets import DATASETS
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
+from harness.tracking.spec_file import write_spec
+from harness.training.checkpoint import save_encoder
+from harness.training.loop import Stopped
+from harness.training.pretraining import Pretraining
+from tests.execution.evaluations.test_choice_finetune import candidates
+
+Tiny = tuple[PretrainSpec, LinearSpec]
+Execute = Callable[..., Record]
+
+
+@pytest.fixture
+def runs(tmp_path: Path, data: Path) -> Iterator[RunsFolder]:
+    """Return an empty runs folder, with a copy of the datasets that the test may change."""
+    before = dict(DATASETS)
+    yield RunsFolder(tmp_path / "runs", shutil.copytree(data, tmp_path / "data"))
+    DATASETS.clear()
+    DATASETS.update(before)
+
+
+@pytest.fixture
+def short(tiny: Tiny) -> Tiny:
+    """Return a pretraining and its linear evaluation with a few updates each."""
+    schedule = replace(tiny[0].schedule, update_batch=512, statistics_batch=512)
+    subject = replace(tiny[0], schedule=schedule, data=replace(tiny[0].data, image_size=8))
+    return subject, replace(tiny[1], subject=run_key(subject), batch=256, data=replace(tiny[1].data, image_size=8))
+
+
+@pytest.fixture
+def execute(runs: RunsFolder, tmp_path: Path) -> Execute:
+    """Return a function that executes the run of a spec."""
+    context = RunContext(runs=str(runs.path), data=str(tmp_path / "data"), commit="test", checkpoint_seconds=0.0)
+    return lambda spec, **how: execute_run(write_spec(runs, spec), context, **how)
+
+
+def change_training(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let pretrainings end with other weights, as mended code does."""
+
+    def save(task: Pretraining, path: Path) -> None:
+        with torch.no_grad():
+            task.state.method.encoder.conv1.weight.neg_()
+        save_encoder(path, task.state.method.encoder)
+
+    monkeypatch.setattr(Pretraining, "save_encoder", save)
+
+
+def prepare_digits(folder: Path, shift: int) -> None:
+    """Prepare the digits again, with the labels of images that are `shift` places away."""
+    digits = read_digits()
+    order = torch.arange(len(digits.labels)).roll(shift).numpy()
+    shutil.rmtree(folder / "digits")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(prepare, "read_digits", lambda: replace(digits, labels=digits.labels[order]))
+        prepare.prepare_dataset("digits", folder, lambda _: None)
+
+
+def test_an_evaluation_does_not_outlive_its_encoder(
+    runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that other weights lead to a new evaluation, equal weights do not, and the old attempt stays."""
+    subject, first = execute(short[0]).key, execute(short[1])
+    companion = execute(replace(short[1], momentum=0.5))
+    shutil.rmtree(runs.run_folder(subject))
+    assert read_status(runs, first.key, short[1]) == "outdated"
+    execute(short[0])
+    assert read_status(runs, first.key, short[1]) == "done"
+    assert execute(short[1]).started_unix_s == first.started_unix_s
+
+    shutil.rmtree(runs.run_folder(subject))
+    change_training(monkeypatch)
+    execute(short[0])
+    assert read_status(runs, first.key, short[1]) == "outdated"
+    second = execute(short[1], companions=[companion.key])
+    assert second.results != first.results
+    assert [read_status(runs, key, short[1]) for key in (first.key, companion.key)] == ["done", "done"]
+    assert (
+        json.loads((runs.run_folder(first.key) / "attempt-1" / "record.json").read_text())["results"] == first.results
+    )
+
+
+def test_an_evaluation_does_not_resume_with_another_encoder(
+    runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that classifiers trained on the earlier encoder are dropped: the result is that of an undisturbed run."""
+    subject, key = execute(short[0]).key, run_key(short[1])
+    with pytest.raises(Stopped):
+        execute(short[1], stop_requested=lambda: any(runs.attempt_folder(key).glob("checkpoints/*")))
+    shutil.rmtree(runs.run_folder(subject))
+    change_training(monkeypatch)
+    execute(short[0])
+    resumed = execute(short[1])
+    shutil.rmtree(runs.run_folder(key))
+    undisturbed = execute(short[1])
+    assert (resumed.results, resumed.selection["scores"]) == (undisturbed.results, undisturbed.selection["scores"])
+
+
+def test_a_replaced_encoder_file_is_refused(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
+    """Check that a valid file with other weights is not evaluated under the digest of the recorded weights."""
+    save_encoder(runs.attempt_folder(execute(short[0]).key) / "encoder.safetensors", build_encoder(short[0]))
+    with pytest.raises(DataError, match="has changed since it was written"):
+        execute(short[1])
+
+
+def test_a_choice_follows_its_candidates(
+    runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a choice needs the records of its candidates, but not the networks that `harness gc` deletes."""
+    subject = execute(short[0]).key
+    candidate = replace(candidates("digits", subject)[1], epochs=1, steps=None, batch=512, precision="float32")
+    candidate = replace(candidate, data=replace(candidate.data, image_size=8))
+    key = execute(candidate).key
+    facts = {"evaluation": "semi", "evaluation_version": 1, "subject": subject, "data": candidate.data}
+    choice = ChoiceSpec(kind="choice", candidates=(key,), **facts)
+    first = execute(choice)
+    (runs.attempt_folder(key) / NETWORK_FILE).unlink()
+    assert read_status(runs, first.key, choice) == "done"
+
+    shutil.rmtree(runs.run_folder(key))
+    monkeypatch.setattr("harness.execution.evaluate.load_encoder", lambda *_: build_encoder(short[0]))
+    execute(candidate)
+    assert read_status(runs, first.key, choice) == "outdated"
+    assert execute(choice).results != first.results
+    assert read_status(runs, first.key, choice) == "done"
+
+
+def test_results_follow_the_content_of_their_dataset(
+    runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path
+) -> None:
+    """Check that other labels under the same key outdate results, and that the same files or none do not."""
+    first = execute(short[0])
+    prepare_digits(tmp_path / "data", shift=0)
+    assert read_status(runs, first.key, short[0]) == "done"
+    assert read_status(RunsFolder(runs.path, tmp_path / "empty"), first.key, short[0]) == "done"
+    prepare_digits(tmp_path / "data", shift=1)
+    assert read_status(runs, first.key, short[0]) == "outdated"
+    assert execute(short[0]).inputs != first.inputs
+    assert read_status(runs, first.key, short[0]) == "done"
+
+
+def test_a_dataset_that_is_replaced_during_a_run_fails_it(
+    runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that no result is recorded that may have come from two datasets."""
+    pretrain = run_module.pretrain
+
+    def disturbed(run: ActiveRun, spec: PretrainSpec) -> Record:
+        record = pretrain(run, spec)
+        prepare_digits(tmp_path / "data", shift=1)
+        return record
+
+    monkeypatch.setattr(run_module, "pretrain", disturbed)
+    with pytest.raises(DataError, match="digits was prepared again after this run had begun; repeat the command"):
+        execute(short[0])
+    assert read_status(runs, run_key(short[0]), short[0]) == "failed"
+
+
+def test_a_run_refuses_other_images_than_its_key_names(
+    runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path
+) -> None:
+    """Check that a waiting run fails if own images were prepared again, and that a finished run keeps its result."""
+
+    def prepare_images(first: int) -> None:
+        for label in range(2):
+            for number in range(first, first + 30):
+                picture = encode_jpeg(generate_picture(label, number))
+                write_file(tmp_path / f"images{first}" / str(label) / f"{number}.jpg", picture)
+        shutil.rmtree(tmp_path / "data" / "own", ignore_errors=True)
+        prepare.prepare_own_dataset("own", tmp_path / "data", lambda _: None, tmp_path / f"images{first}")
+
+    prepare_images(0)
+    data = replace(short[0].data, dataset="own", **DATASETS["own"].spec_fields())
+    spec = replace(short[0], data=data, schedule=replace(short[0].schedule, update_batch=32, statistics_batch=32))
+    finished = execute(spec)
+    prepare_images(100)
+    with pytest.raises(DataError, match=f"own is not the dataset .* its split_id is .*, not {data.split_id}; prepare"):
+        execute(replace(spec, seed=1))
+    assert execute(spec).results == finished.results
+    assert read_status(runs, finished.key, spec) == "done"

@@ -1,0 +1,174 @@
+"""Check that no command shows a result whose inputs have changed, wherever it reads the results."""
+
+from __future__ import annotations
+
+import csv
+import json
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.planning.plan import read_status
+from harness.specs.run_key import run_key
+from harness.tracking.code_digest import code_digest
+from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
+from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
+from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import write_spec
+
+(BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+TOP1 = "linear_imagenet.top1"
+TABLE = ("table5b", "--seeds", "1")
+Finish = Callable[..., Record]
+
+
+@pytest.fixture
+def runs(own_checkout: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> RunsFolder:
+    """Return the runs folder that commands use, with the manifest of the digits beside it."""
+    monkeypatch.setenv("HARNESS_DATA", str(own_checkout / "data"))
+    shutil.copytree(data, own_checkout / "data")
+    return RunsFolder(own_checkout / "home" / "runs", own_checkout / "data")
+
+
+@pytest.fixture
+def finish(runs: RunsFolder, write: Callable[..., Record]) -> Finish:
+    """Return a function that records a run as finished with the inputs that it has now, later than all others."""
+    finished: list[Record] = []
+
+    def record(spec: Any, state: str = "done", **facts: Any) -> Record:
+        shutil.rmtree(runs.run_folder(run_key(spec)), ignore_errors=True)
+        write_spec(runs, spec)
+        written = write(spec, state, inputs=read_inputs(runs, spec), **{"code": code_digest(), **facts})
+        finished.append(replace(written, started_unix_s=len(finished) + 1.0, ended_unix_s=100.0))
+        runs.write(finished[-1])
+        return finished[-1]
+
+    return record
+
+
+def reported(checkout: Path, source: str = "", name: str = "") -> tuple[str, str]:
+    """Return the number and the status of BYOL in the csv of Table 5b."""
+    assert main(["report", *TABLE, *(["--from", source] if source else [])]) == 0
+    with (checkout / "tables" / "built" / f"laptop{name}" / "table5b.csv").open() as file:
+        row = next(row for row in csv.DictReader(file) if (row["cell"], row["metric"]) == ("byol", TOP1))
+    return row["ours"][:4], row["status"]
+
+
+def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
+    own_checkout: Path, finish: Finish, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check report (from the home, MLflow and a results file), compare, explain, status and plan."""
+    finish(BYOL.subject, output="first")
+    finish(BYOL.evaluation, results={TOP1: 52.8})
+    assert reported(own_checkout) == ("52.8", "complete")
+    finish(BYOL.subject, output="second")
+    capsys.readouterr()
+
+    assert reported(own_checkout) == ("", "outdated")
+    assert "Outdated, 0 of 1 seeds finished; results are left out" in capsys.readouterr().out
+    assert reported(own_checkout, f"sqlite:///{own_checkout}/home/mlflow.db", "-from-mlflow") == ("", "outdated")
+    file = str(own_checkout / "all.json")
+    with pytest.MonkeyPatch.context() as patch:  # planning all tables at all profiles would take many seconds
+        patch.setattr("harness.commands.planning.profile_names", lambda: ["laptop"])
+        patch.setattr("harness.commands.planning.table_ids", lambda: ["5b"])
+        assert main(["export-results", file]) == 0
+    assert reported(own_checkout, file, "-from-all") == ("", "outdated")
+    assert main(["compare", file, file, "table5b"]) == 2
+    assert "no results in common" in capsys.readouterr().err
+
+    assert main(["explain", "table5b:byol"]) == 0
+    explained = capsys.readouterr().out
+    assert "seed 0: outdated" in explained
+    assert "52.8" not in explained
+    assert main(["explain", BYOL.evaluation_key, "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["state"] == "outdated"
+    for verb in ("status", "plan"):
+        assert main([verb, *TABLE, "--cell", "byol"]) == 0
+        (line,) = capsys.readouterr().err.splitlines()
+        assert "linear table5b:byol seed 0: outdated, because" in line
+
+
+def test_equal_weights_keep_the_evaluation_and_its_note(
+    own_checkout: Path, runs: RunsFolder, finish: Finish, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a result is hidden while its encoder is gone, and returns with the note on its earlier code."""
+    finish(BYOL.subject, output="first", code="earlier")
+    finish(BYOL.evaluation, results={TOP1: 52.8}, code="earlier")
+    shutil.rmtree(runs.run_folder(BYOL.subject_key))
+    assert reported(own_checkout) == ("", "outdated")
+    finish(BYOL.subject, output="first")
+    capsys.readouterr()
+    assert reported(own_checkout) == ("52.8", "complete")
+    assert "by code that has changed since then" in capsys.readouterr().out
+
+
+def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
+    own_checkout: Path, runs: RunsFolder, finish: Finish
+) -> None:
+    """Check that a changed dataset reaches a result through the pretraining, whose weights are still the same."""
+    finish(BYOL.subject, output="first")
+    evaluation = finish(BYOL.evaluation, results={TOP1: 52.8})
+    runs.write(replace(evaluation, inputs={f"run:{BYOL.subject_key}": "first"}))
+    path = own_checkout / "data" / "digits" / "manifest.json"
+    manifest = json.loads(path.read_text())
+    manifest["files"]["train.beton"]["sha256"] = 64 * "0"
+    path.write_text(json.dumps(manifest))
+    assert read_status(runs, evaluation.key, BYOL.evaluation) == "outdated"
+    assert reported(own_checkout) == ("", "outdated")
+
+
+def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Finish) -> None:
+    """Check that the earlier evaluation counts as diverged, and is not planned again and again without an encoder."""
+    finish(BYOL.subject, output="first")
+    finish(BYOL.evaluation, results={TOP1: 52.8})
+    finish(BYOL.subject, "diverged", output="none")
+    assert read_status(runs, BYOL.evaluation_key, BYOL.evaluation) == "diverged"
+
+
+def test_a_further_list_matters_only_to_its_runs(runs: RunsFolder, data: Path) -> None:
+    """Check that adding a list such as simclr-1 outdates nothing, and that a run on this list records it."""
+    manifest = json.loads((data / "digits" / "manifest.json").read_text())
+    before = read_inputs(runs, BYOL.evaluation)
+    manifest["lists"]["simclr-1"] = {"images": 12, "sha256": 64 * "a"}
+    assert runs.datasets is not None
+    (runs.datasets / "digits" / "manifest.json").write_text(json.dumps(manifest))
+    assert read_inputs(runs, BYOL.evaluation) == before
+    on_list = read_inputs(runs, replace(BYOL.evaluation, data=replace(BYOL.evaluation.data, train="simclr-1")))
+    assert on_list.items() <= dataset_digests(manifest).items()
+    assert set(on_list.values()) - set(before.values()) == {16 * "a"}
+
+
+def test_the_inputs_of_a_large_choice_fit_into_mlflow(finish: Finish) -> None:
+    """Check that 500 candidates survive the limit on the length of a tag, and that an edited digest is noticed."""
+    inputs = {f"run:{number:016x}": f"{number + 1:016x}" for number in range(500)}
+    record = replace(finish(BYOL.subject, output="first"), inputs=inputs)
+    tags = run_tags(record, "stamp", 0)
+    assert max(map(len, tags.values())) <= 5000
+    stored = parse_mlflow_run(record.key, "run", "1", tags, {})
+    assert (stored.inputs, stored.output, stored.intact) == (inputs, "first", True)
+    assert not parse_mlflow_run(record.key, "run", "1", tags | {"harness.output": "second"}, {}).intact
+
+
+def test_a_run_that_names_itself_is_outdated(finish: Finish) -> None:
+    """Check that edited tags in somebody's MLflow cannot end a report in an endless recursion."""
+    record = replace(finish(BYOL.subject, output="first"), inputs={f"run:{BYOL.subject_key}": "first"})
+    assert InputCheck(lambda _: record, None).is_outdated(record)
+
+
+def test_gc_keeps_an_outdated_attempt_unless_asked(runs: RunsFolder, finish: Finish, tmp_path: Path) -> None:
+    """Check that only `harness gc --runs` offers a finished attempt that a later attempt has replaced."""
+    record = finish(BYOL.subject, output="first")
+    attempts = [runs.run_folder(record.key) / f"attempt-{number}" for number in (1, 2)]
+    for attempt in attempts:
+        attempt.mkdir()
+        runs.write(record)
+    assert not list(find_garbage(runs, tmp_path / "ray", {record.key}))
+    assert [garbage.path for garbage in find_unreferenced_runs(runs, tmp_path / "ray", {record.key})] == attempts[:1]
