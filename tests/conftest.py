@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import torch
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
@@ -51,6 +52,9 @@ gc.set_threshold(50_000)
 settings.register_profile("repeatable", deadline=None, derandomize=True, max_examples=50)
 settings.register_profile("search", deadline=None, max_examples=500)  # --hypothesis-profile=search tests new examples
 settings.load_profile("repeatable")
+# Hypothesis also draws constants from all modules of the project that happen to be imported. Its examples would then
+# depend on which tests a worker has run before, and it has no setting against that.
+providers.is_local_module_file = lambda _: False
 
 
 @pytest.hookimpl(trylast=True)  # after `-m` has selected the tests
