@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
-from statistics import fmean
+from statistics import mean
 
 import numpy as np
 from numpy.typing import NDArray
@@ -49,7 +49,7 @@ def measure_rank_agreement(numbers: Collection[CellNumber]) -> Iterator[RankAgre
     for metric in dict.fromkeys(number.metric for number in numbers):
         rows = _comparable_rows(numbers, metric)
         paper = np.array([theirs for theirs, _ in rows])
-        ours = np.array([[fmean(values) for _, values in rows]])
+        ours = np.array([[mean(values) for _, values in rows]])
         if len(rows) < MIN_ROWS or len(set(paper)) == 1 or len(set(ours[0])) == 1:
             continue
         coefficients = rank_correlations(paper, ours)[0]
@@ -77,9 +77,7 @@ def _comparable_rows(numbers: Collection[CellNumber], metric: str) -> list[tuple
             theirs[number.condition].append(number.paper.mean)
             for seed, value in number.values.items():
                 ours[number.condition][seed].append(value)
-    return [
-        (fmean(theirs[condition]), [fmean(values) for values in seeds.values()]) for condition, seeds in ours.items()
-    ]
+    return [(mean(theirs[condition]), [mean(values) for values in seeds.values()]) for condition, seeds in ours.items()]
 
 
 def _bootstrap_intervals(paper: NDArray[np.float64], seeds: Sequence[Sequence[float]]) -> NDArray[np.float64] | None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from statistics import mean, stdev
+from statistics import mean
 
 from scipy import special
 
-from harness.reporting.tables.equivalence import SIGNIFICANCE_LEVEL
+from harness.reporting.tables.equivalence import SIGNIFICANCE_LEVEL, standard_deviation
 
 
 def welch_interval(first: Collection[float], second: Collection[float]) -> tuple[float, float] | None:
@@ -20,7 +20,7 @@ def welch_interval(first: Collection[float], second: Collection[float]) -> tuple
     if min(map(len, samples)) < 2:
         return None
     difference = mean(second) - mean(first)
-    errors = [stdev(values) / math.sqrt(len(values)) for values in samples]
+    errors = [standard_deviation(values) / math.sqrt(len(values)) for values in samples]
     error = math.hypot(*errors)
     if error == 0:
         return difference, difference

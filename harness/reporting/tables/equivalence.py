@@ -6,10 +6,10 @@ docs/verdicts.md gives the reasons for this method and for the margin.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cache
-from statistics import fmean, stdev
+from statistics import mean
 from typing import Literal
 
 from harness.reporting.layouts.table_layout import PaperNumber
@@ -84,7 +84,7 @@ def judge_equivalence(ours: Sequence[float], paper: PaperNumber, margin: float |
     seeds = len(ours)
     if seeds < MIN_SEEDS:
         return None
-    difference, spread = fmean(ours) - paper.mean, stdev(ours)
+    difference, spread = mean(ours) - paper.mean, standard_deviation(ours)
 
     def decision(count: int) -> VerdictName:
         half = interval_half_width(spread, count, paper.half_range)
@@ -99,6 +99,12 @@ def judge_equivalence(ours: Sequence[float], paper: PaperNumber, margin: float |
         more = None if total is None else total - seeds
     half = interval_half_width(spread, seeds, paper.half_range)
     return Verdict(name, margin, more, difference - half, difference + half)
+
+
+def standard_deviation(values: Collection[float]) -> float:
+    """Return the sample's standard deviation; unlike `statistics.stdev`, infinity where it is too large for a float."""
+    centre = mean(values)
+    return math.hypot(*(value - centre for value in values)) / math.sqrt(len(values) - 1)
 
 
 def equivalence_margin(paper: PaperNumber) -> float:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Sequence
 from statistics import fmean, stdev
 
@@ -254,3 +255,11 @@ def test_a_very_large_result(wild: float, half_range: float | None) -> None:
     assert found is not None
     assert smaller is not None
     assert (found.name, found.more_seeds) == (smaller.name, smaller.more_seeds)
+
+
+@pytest.mark.parametrize("signs", [(1, 1, 0), (1, 1, -1), (-1, -1, -1)])
+def test_huge_results_are_not_equivalent(signs: tuple[int, ...]) -> None:
+    """Check that results whose sum or spread is too large for a float get a verdict and do not end the report."""
+    verdict = judge_equivalence([sign * sys.float_info.max for sign in signs], PaperNumber(mean=72.5))
+    assert verdict is not None
+    assert verdict.name != "equivalent"
