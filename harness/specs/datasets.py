@@ -118,6 +118,8 @@ _PUBLIC_DATASETS = {
     "caltech101": _facts(102, 2_550, 510, 6_084, "random-25-and-5-a-class", metric="mean_per_class"),
     "flowers": _facts(102, 1_020, 1_020, 6_149, "official", metric="mean_per_class"),
     "places365": _facts(365, 1_785_210, 18_250, 36_500, "balanced-50"),
+    # The owners' copy in which every image is resized to 256 x 256 pixels.
+    "places365-small": _facts(365, 1_785_210, 18_250, 36_500, "balanced-50"),
     # NYU Depth is not in Table 10. The usual h5 archive of NYU Depth has 47584 training and 654 test images.
     "nyu-depth": _facts(0, 46_584, 1_000, 654, "random-1000", record="depth", metric="depth"),
     # This variant of NYU Depth has the same test images, but only the 795 training images of the authors' original

@@ -1,7 +1,7 @@
 """Read Places365-Standard (Zhou et al., 2017): 1803460 training photographs of 365 kinds of places.
 
-The official validation split is used for testing, because the labels of the official test split are not public. Images
-are available in full size or as 256 x 256 pixels; both have the same names and therefore the same splits.
+The official validation split is used for testing, because the labels of the official test split are not public. The
+dataset `places365` has the large images; `places365-small` is the owners' copy of 256 x 256 pixels.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
@@ -17,18 +18,20 @@ from harness.data.storage.splits import hold_out_balanced
 from harness.specs.datasets import DatasetFacts
 
 TITLE = "Places365-Standard"
-LAYOUT = "places365_train_standard.txt, places365_val.txt, categories_places365.txt, and the folders of images"
+LAYOUT = "places365_train_standard.txt, places365_val.txt, categories_places365.txt, data_large and val_large"
 WHERE = "the Places2 page of MIT (http://places2.csail.mit.edu/download.html), Places365-Standard"
 # the classes that `write_stand_in` generates
 STAND_IN_CLASS_NAMES = ("/a/airfield", "/a/airplane_cabin", "/b/bank_vault", "/f/field/wild", "/z/zen_garden")
 SPLIT_FILES = {"train": "places365_train_standard.txt", "test": "places365_val.txt"}
 TRAIN_ARCHIVES = {"large": "train_large_places365standard.tar", "256": "train_256_places365standard.tar"}
+# for each size, what the copy is called, and the name of its dataset
+COPIES = {"large": ("the large copy", "places365"), "256": ("the copy of 256 x 256 pixels", "places365-small")}
 
 
-def read(source: Path, facts: DatasetFacts) -> SourceDataset:
+def read(source: Path, facts: DatasetFacts, size: str = "large") -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
     root = dataset_root(source, "places365")
-    train_images, test_images = _find_image_folders(root)
+    train_images, test_images = _find_image_folders(root, size)
     lists = DatasetFolder(_find_list_folder(root), facts, WHERE)
     classes = _read_class_names(lists)
     numbers = [str(number) for number in range(facts.classes)]
@@ -45,15 +48,15 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     return replace(dataset, names=listing.names)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
-    """Write a small generated dataset with the same folders and file formats as the full-size version of Places365."""
+def write_stand_in(target: Path, facts: DatasetFacts, size: str = "large") -> None:
+    """Write a small generated dataset with the same folders and file formats as a copy of Places365."""
     lines: dict[str, list[str]] = {split: [] for split in SPLIT_FILES}
     for label, number, split in stand_in_samples(facts):
         part = "test" if split == "test" else "train"
         if part == "test":
-            folder, image = "val_large", f"Places365_val_{len(lines[part]) + 1:08d}.jpg"
+            folder, image = f"val_{size}", f"Places365_val_{len(lines[part]) + 1:08d}.jpg"
         else:
-            folder, image = "data_large_standard", f"{STAND_IN_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
+            folder, image = f"data_{size}_standard", f"{STAND_IN_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
         write_file(target / f"places365/{folder}/{image.lstrip('/')}", encode_jpeg(generate_picture(label, number)))
         lines[part].append(f"{image} {label}")
     for part, file in SPLIT_FILES.items():
@@ -62,14 +65,17 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     write_file(target / "places365/categories_places365.txt", categories)
 
 
-def _find_image_folders(root: Path) -> tuple[str, str]:
-    """Return the folders of the training and validation images, after unpacking them if necessary."""
+def _find_image_folders(root: Path, size: str) -> tuple[str, str]:
+    """Return the folders of the training and validation images of one size, after unpacking them if necessary."""
     held = [
-        size
-        for size, archive in TRAIN_ARCHIVES.items()
-        if (root / archive).is_file() or any((root / name).is_dir() for name in _train_folder_names(size))
+        each
+        for each, archive in TRAIN_ARCHIVES.items()
+        if (root / archive).is_file() or any((root / name).is_dir() for name in _train_folder_names(each))
     ]
-    size = held[0] if held else "large"
+    if held and size not in held:
+        copy, dataset = COPIES[held[0]]
+        remedy = f"get {TRAIN_ARCHIVES[size]} and val_{size}.tar from {WHERE}, or prepare it as {dataset}"
+        raise DataError(f"{root} holds only {copy} of Places365, which gives other results", remedy)
     unpacked, renamed = _train_folder_names(size)
     train = renamed if (root / renamed).is_dir() else unpacked
     find_or_unpack(root, train, (TRAIN_ARCHIVES[size],), WHERE)

@@ -11,6 +11,7 @@ import pytest
 from torchvision.datasets import Places365
 
 from harness.core.errors import DataError
+from harness.data.preparation.catalogue import find_reader
 from harness.data.readers.places365 import STAND_IN_CLASS_NAMES, read, write_stand_in
 from harness.specs.datasets import DATASETS
 
@@ -55,7 +56,8 @@ def test_names_and_splits_do_not_depend_on_size_and_archives(home: Path) -> None
     expected = read(home.parent, FACTS)
     (home / "data_large_standard").rename(home / "data_256")
     (home / "val_large").rename(home / "val_256")
-    small = read(home, FACTS)
+    read_small = find_reader("places365-small").read
+    small = read_small(home, FACTS)
     lists = [path.name for path in home.glob("*.txt")]
     for archive, members in (
         ("filelist_places365-standard.tar", lists),
@@ -66,7 +68,7 @@ def test_names_and_splits_do_not_depend_on_size_and_archives(home: Path) -> None
             for member in members:
                 tar.add(home / member, member)
                 (home / member).rename(home.parent / member)
-    for source in (small, read(home, FACTS)):
+    for source in (small, read_small(home, FACTS)):
         assert source.names == expected.names
         np.testing.assert_array_equal(source.splits["valid"], expected.splits["valid"])
         assert source.image(199) == (home.parent / "val_256/Places365_val_00000050.jpg").read_bytes()
@@ -103,3 +105,18 @@ def test_missing_parts_are_named(home: Path) -> None:
     shutil.rmtree(home / "data_large_standard")
     with pytest.raises(DataError, match=r"neither a folder data_large nor train_large_places365standard.tar"):
         read(home, FACTS)
+
+
+def test_the_two_copies_are_different_datasets(home: Path) -> None:
+    """Check that neither copy is prepared under the other's name, which is part of the key of every run."""
+    (home / "data_large_standard").rename(home / "data_256")
+    (home / "val_large").rename(home / "val_256")
+    with pytest.raises(DataError, match=r"holds only the copy of 256 x 256 pixels.*prepare it as places365-small"):
+        read(home, FACTS)
+    assert DATASETS["places365-small"].images("train+valid") == 1_803_460
+    write_stand_in(home.parent, FACTS)
+    (home / "val_256/Places365_val_00000050.jpg").write_bytes(b"small")
+    assert find_reader("places365-small").read(home, FACTS).image(199) == b"small" != read(home, FACTS).image(199)
+    shutil.rmtree(home / "data_256")
+    with pytest.raises(DataError, match=r"holds only the large copy.*prepare it as places365$"):
+        find_reader("places365-small").read(home, FACTS)
