@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import pairwise
 from typing import Literal
@@ -54,7 +54,7 @@ def judge_claim(claim: Claim, evidence: Mapping[EvidenceKey, Evidence]) -> Judge
     """
     cells = {key: _find_evidence(evidence, *key) for key in claim.cells}
     if reason := _undecidable_reason(claim, cells) or _equal_cells_reason(claim, cells):
-        return Judgement(claim, "undecided", {}, reason)
+        return _judge_finished_part(claim, cells, evidence) or Judgement(claim, "undecided", {}, reason)
     ours = [set(cell_evidence.values) for cell_evidence in cells.values() if not cell_evidence.quoted]
     seeds = {seed: _holds(claim, cells, seed) for seed in sorted(set.intersection(*ours) if ours else {0})}
     if not seeds:
@@ -68,6 +68,33 @@ def judge_claim(claim: Claim, evidence: Mapping[EvidenceKey, Evidence]) -> Judge
     against = ", ".join(str(seed) for seed, holds in seeds.items() if holds != means)
     words = ("holds", "not for") if means else ("fails", "holds for")
     return Judgement(claim, "undecided", seeds, f"{words[0]} for the means, but {words[1]} seeds {against}")
+
+
+def _judge_finished_part(
+    claim: Claim, cells: Mapping[tuple[str, str], Evidence], evidence: Mapping[EvidenceKey, Evidence]
+) -> Judgement | None:
+    """Judge a claim about several datasets or the like by those that are finished; None if the others could change it.
+
+    The claim holds if it does even when all unfinished ones count against it, and fails if it does even when all of
+    them count for it.
+    """
+    finished = tuple(
+        text
+        for text in claim.each
+        if all(cells[key].status in FINAL_STATUSES for key in replace(claim, each=(text,)).cells)
+    )
+    unfinished, needed = len(claim.each) - len(finished), claim.at_least or len(claim.each)
+    if not (finished and unfinished):
+        return None
+    for state, at_least in (("holds", needed), ("fails", needed - unfinished)):
+        if at_least < 1:
+            continue
+        judgement = judge_claim(replace(claim, each=finished, at_least=at_least), evidence)
+        if judgement.state == state:
+            cell, status = next((key[0], one.status) for key, one in cells.items() if one.status not in FINAL_STATUSES)
+            reason = f"{judgement.reason}, whatever the missing results are ({cell} is {status})"
+            return replace(judgement, claim=claim, reason=reason)
+    return None
 
 
 def _holds(claim: Claim, cells: Mapping[tuple[str, str], Evidence], seed: int | None) -> bool:

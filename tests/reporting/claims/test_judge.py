@@ -131,6 +131,30 @@ def test_claims_about_a_number_of_cells(least: int | None, state: str) -> None:
     assert judge_claim(claim_of(form, each=("x", "y", "z"), at_least=least), evidence).state == state
 
 
+@pytest.mark.parametrize(
+    ("least", "state", "reason"),
+    [
+        (2, "holds", "2 of 2 seeds, whatever the missing results are (5b:ours_w is pending)"),
+        (3, "undecided", "5b:ours_w is pending"),
+        (None, "fails", "0 of 2 seeds, whatever the missing results are (5b:ours_w is pending)"),
+    ],
+)
+def test_a_missing_dataset_holds_back_only_claims_that_depend_on_it(least: int | None, state: str, reason: str) -> None:
+    """Check that a claim about four datasets is judged if the three that have results decide it."""
+    form = IsAbove(cells=("5b:ours_{each}",), than="5b:theirs_{each}")
+    cells = {"ours_x": 2, "ours_y": 3, "ours_z": 1, "theirs_w": 1, "theirs_x": 1, "theirs_y": 2, "theirs_z": 2}
+    evidence = of_5b(ours_w=ours(status="pending"), **{cell: ours(value, value) for cell, value in cells.items()})
+    judgement = judge_claim(claim_of(form, each=("w", "x", "y", "z"), at_least=least), evidence)
+    assert (judgement.state, judgement.reason) == (state, reason)
+
+
+def test_the_paper_s_transfer_claims_without_birdsnap() -> None:
+    """Check on the paper's numbers that "every dataset" needs Birdsnap, and that a claim refuted by DTD does not."""
+    evidence = {key: number for key, number in PAPER.items() if "birdsnap" not in key[1]}
+    assert judge_claim(CLAIMS["transfer_linear_beats_simclr"], evidence).reason == "3:linear_byol_birdsnap is pending"
+    assert judge_claim(CLAIMS["transfer_linear_beats_simclr_repro"], evidence).state == "fails"
+
+
 def test_a_metric_that_differs_between_cells() -> None:
     """Check that a claim can name its metric by a pattern such as `transfer.*`, unless two metrics of a cell match."""
     claim = claim_of(IsAbove(cells=("3:a",), than="3:b"), metric="transfer.*")
