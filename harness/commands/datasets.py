@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from harness.commands.output import print_line, print_warning
+from harness.commands.output import pluralize, print_line, print_warning
 from harness.config.profile import read_profile
 from harness.planning.plan import Plan
 from harness.planning.site import Site
@@ -47,22 +47,29 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
     return PreparedDatasets(counts, any(name.endswith(STAND_IN_SUFFIX) for name in counted.values()), commands)
 
 
+def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
+    """Tell the user how many cells of a plan wait for datasets, and which commands prepare these datasets."""
+    waiting = inspect_datasets((), plan.profile, site, plan).commands
+    if waiting:
+        commands = ", ".join(sorted({command for commands in waiting.values() for command in commands}))
+        print_warning(f"the data of {pluralize(len(waiting), 'cell')} is not prepared here; run {commands}")
+
+
 def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
 
-    Generated datasets are written when they are first needed. Raises ConfigError if a pretraining needs a missing
-    dataset that the user has to provide. Evaluations on a missing dataset are left out with a warning.
+    Generated datasets are written when they are first needed. Runs that wait for a dataset that the user has to provide
+    are left out with a warning. Raises DataError if this is true of every pretraining.
     """
     wanted = {run.dataset for run in plan.missing}
     if not (wanted or counted):
         return plan
     from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.dataset_names import is_generated  # noqa: PLC0415  # imports readers and numpy
 
-    pretrained = {run.dataset for run in plan.missing if run.spec.is_pretraining}
     absent = inventory.find_missing_datasets(wanted, site.data)
-    stand_ins = {name for name in counted if is_generated(name)}
-    prepare_command.generate_missing_datasets(stand_ins | wanted - (absent.keys() - pretrained), site.data, print_line)
+    if plan.all_pretrainings_wait_for(absent):
+        raise absent[min(run.dataset for run in plan.missing if run.spec.is_pretraining)]
+    prepare_command.generate_missing_datasets({*wanted, *counted}, site.data, print_line)
     for why in absent.values():
         print_warning(f"{why}; runs that need it are left out")
     runnable = plan.without_datasets(absent)

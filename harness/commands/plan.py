@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
+from harness.commands.datasets import warn_of_missing_datasets
 from harness.commands.output import pluralize, print_json, print_line, print_table, text_table
 from harness.commands.planning import plan_runs, print_size_differences, warn_of_changed_code, warn_of_outdated_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
@@ -106,6 +107,7 @@ def plan(**arguments: Any) -> int:
     if options.gpus is None and options.gpus_per_run is not None:
         raise ConfigError("--gpus-per-run has no effect without --gpus; give both")
     estimate = _estimate(options)
+    warn_of_missing_datasets(estimate.plan, read_site())
     if options.json:
         return print_json(_estimate_json(estimate))
     _print_estimate(estimate, every_run=options.runs or len(estimate.expansions) == 1)

@@ -119,7 +119,7 @@ def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site) -> tuple[li
     """Execute the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
     ready = ensure_datasets(plan, (), site)
     lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}
-    problems = [f"{run_title(run)}: {run.dataset} is not prepared" for run in plan.runs if run.key in lacking]
+    problems = [f"{run_title(run)}: its data is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:
         return problems, ClusterGpus(0)
     from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from harness.core.check_result import CheckResult, error_result, ok_result
+from harness.core.check_result import CheckResult, error_result, ok_result, warn_result
 from harness.core.errors import DataError, UserError
 from harness.data.preparation.inventory import require_image_lists
 from harness.data.storage.dataset_names import is_generated
@@ -29,7 +29,14 @@ def _check_dataset(title: str, name: str, plan: Plan, site: Site) -> CheckResult
     except UserError as error:
         if isinstance(error, DataError) and is_generated(name):
             return ok_result(title, "generated on first use")
-        return error_result(title, error, "`harness prepare` lists the datasets")
+        result = error_result(title, error, "`harness prepare` lists the datasets")
+        if isinstance(error, DataError) and _sweep_starts_without(name, plan):
+            return warn_result(title, f"{result.found}; only the cells that need it stay empty", result.remedy)
+        return result
+
+
+def _sweep_starts_without(name: str, plan: Plan) -> bool:
+    return bool(plan.without_datasets({name}).runs) and not plan.all_pretrainings_wait_for({name})
 
 
 def _describe_dataset(name: str, plan: Plan, site: Site) -> str:

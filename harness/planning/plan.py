@@ -122,10 +122,16 @@ class Plan:
         ]
 
     def without_datasets(self, datasets: Collection[str]) -> Plan:
-        """Return the plan without the unfinished runs that use these datasets."""
+        """Return the plan without the unfinished runs that use these datasets, or evaluate an encoder that does."""
         left_out = {run.key for run in self.missing if run.dataset in datasets}
+        left_out |= {run.key for run in self.missing if subject_key(run.spec) in left_out}
         runs = tuple(run for run in self.runs if run.key not in left_out)
         return replace(self, runs=runs, runs_before_sharing=self.runs_before_sharing - len(left_out))
+
+    def all_pretrainings_wait_for(self, datasets: Collection[str]) -> bool:
+        """Return whether the plan has pretrainings, and all of them are unfinished and use one of these datasets."""
+        pretrainings = {run.key for run in self.runs if run.spec.is_pretraining}
+        return bool(pretrainings) and pretrainings <= {run.key for run in self.missing if run.dataset in datasets}
 
     def keys(self) -> set[str]:
         """Return the keys of all runs and of the encoders that they evaluate."""

@@ -5,12 +5,14 @@ from __future__ import annotations
 import csv
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.planning.plan import Plan
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
@@ -160,4 +162,68 @@ def manifest_of(name: str, folder: Path) -> None:
     told |= {"version": facts.version, "split_id": facts.split_id, "record": facts.record, "store": facts.store}
     told |= {"classes": [str(number) for number in range(facts.classes)], "images": {"skipped": []}}
     folder.mkdir(parents=True)
-    (folder / "manifest.json").write_text(json.dumps({**told, "lists": {}, "files": {}}))
+    (folder / "manifest.json").write_text(json.dumps({**told, "lists": dict.fromkeys(splits), "files": {}}))
+
+
+def prepare_all_but(absent: str, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let all datasets of Table 10 except one seem prepared, without any images."""
+
+    def stored_images(file: Path) -> range:
+        return range(DATASETS[file.parent.name].images("test" if file.stem == "test" else "train+valid"))
+
+    monkeypatch.setattr("harness.data.storage.prepared_dataset.Beton", stored_images)
+    for name in set(COUNTED_DATASETS) - {absent}:
+        manifest_of(name, data / name)
+
+
+@pytest.mark.parametrize(
+    ("absent", "other_table", "lost_files"),
+    [("birdsnap", "5b", False), ("birdsnap", "5b", True), ("cifar10", "raft1", False), ("places365", "13", False)],
+)
+def test_one_missing_dataset_holds_back_only_its_cells(
+    absent: str,
+    other_table: str,
+    lost_files: bool,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Check that all other runs start at the paper's scale, also if some pretrainings need the missing dataset."""
+    prepare_all_but(absent, tmp_path / "data", monkeypatch)
+    if lost_files:
+        manifest_of(absent, tmp_path / "data" / absent)
+        manifest = tmp_path / "data" / absent / "manifest.json"
+        manifest.write_text(manifest.read_text().replace('"files": {}', '"files": {"train.beton": {"bytes": 1}}'))
+    started: set[str] = set()
+
+    def execute(plan: Plan, _site: object) -> SimpleNamespace:
+        started.update(run.key for run in plan.missing)
+        return SimpleNamespace(failed=(), skipped=(), start_s=0.0, execution_s=0.0)
+
+    monkeypatch.setattr("harness.commands.run._execute_missing", execute)
+    assert main(["run", "3", other_table, "--profile", "imagenet", "--seeds", "1"]) == 1
+    expected = set()
+    for table in ("3", other_table):
+        expansion = expand_table(table, "imagenet", seeds=1)
+        runs = expansion.runs()
+        for replicate in expansion.replicates:
+            keys = [key for key in replicate.keys if key in runs]
+            expected |= set(keys) if all(runs[key].data.dataset != absent for key in keys) else set()
+    assert started == expected
+    told, command = capsys.readouterr(), f"`harness prepare {absent} --source FOLDER`"
+    assert (told.err.count("harness prepare"), command in told.err, command in told.out) == (1, True, True)
+    assert Path("tables/built/imagenet/table3.md").exists()
+
+
+def test_a_plan_names_the_missing_dataset(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a plan counts the cells that wait for Birdsnap and names the command, outside its JSON."""
+    prepare_all_but("birdsnap", tmp_path / "data", monkeypatch)
+    assert main(["plan", "3", "--profile", "imagenet", "--json"]) == 0
+    told = capsys.readouterr()
+    waiting = {cell for run in json.loads(told.out)["runs"] for cell in run["cells"] if cell.endswith("_birdsnap")}
+    assert told.err == (
+        f"harness: the data of {len(waiting)} cells is not prepared here; "
+        "run `harness prepare birdsnap --source FOLDER`\n"
+    )

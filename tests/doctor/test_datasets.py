@@ -53,6 +53,13 @@ def test_missing_datasets_are_failures_with_a_remedy(here: Site) -> None:
     assert {one.name for one in found("3", "cifar10", here)} >= {"dataset food101", "dataset pets", "dataset dtd"}
 
 
+def test_a_dataset_that_holds_back_only_its_own_runs_is_a_warning(here: Site) -> None:
+    """Check that Birdsnap, without which a sweep starts, is a warning, and that ImageNet is a failure."""
+    told = {one.name: one for one in found("3", "imagenet", here)}
+    assert (told["dataset birdsnap"].state, told["dataset imagenet"].state) == ("warn", "fail")
+    assert told["dataset birdsnap"].remedy == "run `harness prepare birdsnap --source FOLDER`"
+
+
 def test_tables_without_runs(here: Site) -> None:
     """Check that a plan without runs needs no datasets, except those whose images Table 10 counts."""
     nothing = replace(plan_of("5b", "laptop", here), runs=())

@@ -22,7 +22,7 @@ def find_missing_datasets(names: Iterable[str], directory: Path) -> dict[str, Da
     for name in sorted(names):
         try:
             if not is_generated(name):
-                load_manifest(directory / name, name, dataset_facts(name))
+                open_dataset(name, directory)
         except DataError as error:
             errors[name] = error
     return errors
