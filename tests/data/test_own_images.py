@@ -231,7 +231,7 @@ def _few(folder: Path) -> None:
         (_flat, "contains no images; images must be in"),
         (_mixed, "has the folder daisy beside folders of splits; remove it, or rename it"),
         (_only_tested, "class 'rose' has no training image"),
-        (_other_splits, "images/Testing contains no images; images must be in"),
+        (_other_splits, "images/Testing contains no images, but folders that look like classes; images must be in"),
         (
             lambda folder: write_file(folder / "rose/3.jpg", b"text"),
             r"image rose/3.jpg .*is not an image.*--skip-broken",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import struct
 import zlib
 from pathlib import Path
@@ -21,7 +22,7 @@ from harness.core.errors import DataError
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
 from harness.data.raw_files.images import encode_image
 from harness.data.raw_files.matlab import read_matlab
-from harness.data.raw_files.parquet import ParquetDataset
+from harness.data.raw_files.parquet import ParquetDataset, ParquetImages
 from harness.data.raw_files.voc import CLASSES
 from harness.data.readers.nyu_depth import _read_array
 from harness.data.readers.voc2007_boxes import _read_boxes
@@ -238,3 +239,50 @@ def test_a_parquet_file_with_too_many_rows_is_refused(folder: DatasetFolder) -> 
     pq.write_table(many, folder.root / "train.parquet")
     with pytest.raises(DataError, match=r"train\.parquet has 1000000 rows, but the dataset only \d+"):
         ParquetDataset(folder, {"train": "train.parquet"})
+
+
+def expanding_columns(way: str) -> dict[str, Any]:
+    """Return the columns of a parquet file of at most a few kilobytes, whose values take up to 200 MB."""
+    rows = {"rows": 2_000_000, "a list": 1, "one value": 1, "wide nulls": 20}.get(way, 40)
+    long = pa.DictionaryArray.from_arrays(np.zeros(rows, "i4"), pa.array(["x" * 5_000_000]))
+    image, label = pa.repeat(b"x", rows), pa.repeat(0, rows)
+    if way == "a list":
+        label = pa.ListArray.from_arrays([0, 5_000_000], pa.repeat(0, 5_000_000))
+    elif way == "wide nulls":
+        label = pa.nulls(rows, pa.binary(1_000_000))
+    elif way == "one value":
+        image = pa.array([bytes(50_000_000)])
+    elif way == "images":
+        image = long.cast(pa.dictionary(pa.int32(), pa.binary()))
+    elif way == "paths":
+        image = pa.StructArray.from_arrays([image, long], ["bytes", "path"])
+    elif way != "rows":
+        label = long
+    return {"image": image, "label": label}
+
+
+@pytest.mark.parametrize(
+    ("way", "words"),
+    [
+        ("rows", "bytes cannot hold 2000000 images"),
+        ("a list", "its column label has the type list"),
+        ("wide nulls", "its column label has the type fixed_size_binary"),
+        *((way, "unpack to more than") for way in ("one value", "images", "paths", "labels", "coded labels")),
+    ],
+)
+def test_a_parquet_file_that_expands_is_refused_early(way: str, words: str, tmp_path: Path) -> None:
+    """Check that the reader itself refuses such a file, instead of running into the memory limit of its process."""
+    file = tmp_path / "train.parquet"
+    pq.write_table(pa.table(expanding_columns(way)), file, compression="zstd", store_schema=way == "coded labels")
+    assert file.stat().st_size < 20_000
+    with pytest.raises(DataError, match=rf"train\.parquet cannot be read .*{words}"):
+        ParquetImages([file], 2_000_000, DataError).read_image(0)
+
+
+def test_files_of_a_public_dataset_must_agree_on_its_classes(folder: DatasetFolder) -> None:
+    """Check that files which number the classes differently are refused, because their labels are used as they are."""
+    for split, names in (("train", ["cat", "dog"]), ("test", ["dog", "cat"])):
+        notes = {"huggingface": json.dumps({"info": {"features": {"label": {"names": names}}}})}
+        pq.write_table(pa.table({"img": [b"x"], "label": [0]}, metadata=notes), folder.root / f"{split}.parquet")
+    with pytest.raises(DataError, match=r"train\.parquet and .*test\.parquet have different lists of classes"):
+        ParquetDataset(folder, {"train": "train.parquet", "test": "test.parquet"})

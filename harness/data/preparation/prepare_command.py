@@ -15,7 +15,7 @@ from harness.data.preparation.prepare import add_image_list, prepare_dataset, pr
 from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
-from harness.data.readers.own import MAX_IMAGES
+from harness.data.readers.own import count_possible_images
 from harness.data.storage.dataset_names import dataset_facts, full_dataset_name, is_generated
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
@@ -61,7 +61,7 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
     if files is None:
         _prepare_with_progress(name, options, directory, say)
     else:
-        images = MAX_IMAGES if options.own else dataset_facts(name).images("train+valid+test")
+        images = count_possible_images(options.own) if options.own else dataset_facts(name).images("train+valid+test")
         memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
         run_with_memory_limit(
             _prepare_with_progress, name, options, directory, say, limit_bytes=memory_bytes, files=files
@@ -81,16 +81,11 @@ def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: 
 
 
 def generate_missing_datasets(names: Iterable[str], directory: Path, say: PrintLine) -> None:
-    """Generate all missing datasets that need no files from their owners.
-
-    If a missing dataset needs files from its owner, raise DataError with the command that prepares it.
-    """
-    for name in sorted(names):
+    """Generate those of the datasets that are missing and need no files from their owners."""
+    for name in sorted(filter(is_generated, names)):
         try:
             open_dataset(name, directory)
         except DataError:
-            if not is_generated(name):
-                raise
             run_prepare_command(name, PrepareOptions(), directory, say)
 
 

@@ -8,6 +8,7 @@ animation, and ignores the camera's orientation tag.
 
 from __future__ import annotations
 
+import hashlib
 import io
 from dataclasses import dataclass
 
@@ -20,10 +21,12 @@ from harness.core.errors import DataError, first_line
 from harness.data.storage import source
 
 JPEG_QUALITY = 95
+MIN_IMAGE_BYTES = 10  # real images take more space than this in a file, however well it is compressed
 # A file may have any of these formats, whatever its name is.
 # No other formats are allowed, because PIL would run Ghostscript to read PostScript.
 ALLOWED_FORMATS = ("JPEG", "PNG", "GIF", "BMP", "TIFF", "WEBP", "PPM")
 JPEG_FORMATS = ("JPEG", "MPO")  # some cameras write MPO files, which are a JPEG file followed by further JPEG files
+HASHED_ROWS = 256  # pixels are hashed in strips, so that a large image is not in memory twice
 REASON_DAMAGED = "JPEG with damaged data"
 REASON_RESIZED = "longer side above {} pixels"
 LONGEST_SIDE_PREFIX = "longest-side-"  # `store: longest-side-N` limits the longer side of images to N pixels
@@ -58,6 +61,16 @@ def encode_image(image: source.SourceImage, store: str) -> EncodedImage:
     if kind or (longest and max(picture.size) > longest):
         return _encode_jpeg(_load_pixels(picture), kind, longest)
     return EncodedImage(image, picture.height, picture.width, grey=picture.mode == "L")
+
+
+def hash_pixels(data: bytes) -> str:
+    """Return the SHA-256 of an image's size and RGB pixels; raise DataError if the image cannot be decoded."""
+    picture = _load_pixels(_open_image(data))
+    picture = picture if picture.mode == "RGB" else _to_rgb(picture)
+    digest = hashlib.sha256(repr(picture.size).encode())
+    for top in range(0, picture.height, HASHED_ROWS):
+        digest.update(picture.crop((0, top, picture.width, min(top + HASHED_ROWS, picture.height))).tobytes())
+    return digest.hexdigest()
 
 
 def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:

@@ -17,11 +17,19 @@ import pyarrow.parquet as pq
 
 from harness.core.errors import DataError, first_line
 from harness.data.raw_files.folders import DatasetFolder
+from harness.data.raw_files.images import MIN_IMAGE_BYTES
 from harness.data.storage.source import SPLITS
 
 # names that the columns of images and of labels may have
 IMAGE_COLUMNS, LABEL_COLUMNS = ("image", "img"), ("label", "labels", "fine_label")
 CACHED_ROW_GROUPS = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
+# The values that are read at once may take this many times the size of their file, plus a fixed amount.
+UNPACKED_BYTES_PER_FILE_BYTE, BASE_UNPACKED_BYTES = 100, 20_000_000
+MAX_BATCH_ROWS = 4096
+BINARY_TYPES = (pa.binary(), pa.large_binary())
+# With these types and with numbers, a row cannot be larger than the unpacked pages of its row group. A list can repeat
+# a value billions of times, and a missing value of a fixed width takes its whole width.
+FLAT_TYPES = (*BINARY_TYPES, pa.string(), pa.large_string(), pa.string_view(), pa.null())
 
 
 class ParquetImages:
@@ -33,8 +41,8 @@ class ParquetImages:
     are requested. The smallest unit that can be read is a row group. The last few row groups are kept in memory, so
     that each group is read only once if the rows are read in ascending order.
 
-    `columns` contains the labels of each file. `class_names` are the names of the classes 0, 1 and so on, if the files
-    contain these names.
+    `columns` contains the labels of each file. `class_names` has the names of the classes 0, 1 and so on, for each
+    file that contains these names.
     """
 
     def __init__(self, files: Iterable[Path], max_rows: int, make_error: Callable[[str], DataError]) -> None:
@@ -48,14 +56,13 @@ class ParquetImages:
         self._cache: OrderedDict[int, Future[pa.ChunkedArray]] = OrderedDict()
         self._lock = threading.Lock()
         self.paths: list[str] = []
-        self.class_names: list[str] = []
+        self.class_names: dict[Path, tuple[str, ...]] = {}
         self.columns = [self._index_file(file) for file in files]
 
     def read_image(self, row: int) -> bytes:
         """Return the bytes of the image file in a row."""
         group = int(np.searchsorted(self._starts, row, side="right")) - 1
         content = self._cached_group(group)[row - self._starts[group]].as_py()
-        content = content["bytes"] if isinstance(content, dict) else content
         if content is None:
             raise self._make_error(f"{self.describe_row(row)}: there is no image data")
         return bytes(content)
@@ -66,6 +73,13 @@ class ParquetImages:
         file = self._groups[group][1]
         first = next(number for number, each in enumerate(self._groups) if each[1] == file)
         return f"{file}, row {row - self._starts[first]}"
+
+    def describe_differing_classes(self) -> str | None:
+        """Return a text that names two files with different lists of classes; None if all lists are equal."""
+        for (file, names), (next_file, next_names) in pairwise(self.class_names.items()):
+            if names != next_names:
+                return f"{file} and {next_file} have different lists of classes"
+        return None
 
     def _index_file(self, file: Path) -> pa.ChunkedArray:
         """Record the row groups and image paths of a file, and return its labels."""
@@ -81,18 +95,46 @@ class ParquetImages:
                 raise self._make_error(
                     f"{file} has {opened.metadata.num_rows} rows, but the dataset only {self._max_rows}"
                 )
-            image = content.removesuffix(".bytes")
-            table = opened.read(columns=[f"{image}.path", label])
+            if opened.metadata.num_rows * MIN_IMAGE_BYTES > (file_bytes := file.stat().st_size):
+                raise self._refusal(file, f"{file_bytes} bytes cannot hold {opened.metadata.num_rows} images")
+            sizes = [opened.metadata.row_group(group).num_rows for group in range(opened.num_row_groups)]
+            self._check_count(file, sum(sizes), opened.metadata.num_rows)
+            path = f"{content.removesuffix('.bytes')}.path"
+            table = self._read_columns(file, opened, range(len(sizes)), [path, label])
             table.validate(full=True)  # finds text that is not valid UTF-8
-        sizes = [opened.metadata.row_group(group).num_rows for group in range(opened.num_row_groups)]
-        self._check_count(file, len(table), sum(sizes))
         for group, size in enumerate(sizes):
             self._groups.append((opened.metadata, file, group))
             self._starts.append(self._starts[-1] + size)
-        paths = table[image].to_pylist() if image in table.column_names else [None] * len(table)
-        self.paths += [(each or {}).get("path") or "" for each in paths]
-        self.class_names = self.class_names or _class_names(opened.schema_arrow, label)
+        paths = table[path].to_pylist() if path in table.column_names else [None] * len(table)
+        self.paths += [str(each or "") for each in paths]
+        if names := _class_names(opened.schema_arrow, label):
+            self.class_names[file] = names
         return table[label]
+
+    def _read_columns(self, file: Path, opened: pq.ParquetFile, groups: Iterable[int], columns: list[str]) -> pa.Table:
+        """Return columns of some row groups, and stop as soon as they take far more memory than the file's size.
+
+        Parquet stores a repeated value only once, so the sizes in a file's footer bound the size of one row, but not of
+        all rows. Therefore, only as many rows are read at once as would fit if each of them had this size.
+        """
+        limit = BASE_UNPACKED_BYTES + UNPACKED_BYTES_PER_FILE_BYTE * file.stat().st_size
+        too_large = f"its values unpack to more than {limit / 1e6:.0f} MB"
+        parts, unpacked = [_to_plain_columns(opened.read_row_groups([], columns=columns))], 0
+        for field in parts[0].schema:
+            if not (pa.types.is_primitive(field.type) or field.type in FLAT_TYPES):
+                raise self._refusal(file, f"its column {field.name} has the type {field.type}, not a number or a text")
+        for group in groups:
+            declared, rows = opened.metadata.row_group(group), 0
+            rows_at_once = limit // max(declared.total_byte_size, 1)
+            if not rows_at_once:
+                raise self._refusal(file, too_large)
+            for batch in opened.iter_batches(min(rows_at_once, MAX_BATCH_ROWS), [group], columns, use_threads=False):
+                parts.append(_to_plain_columns(pa.Table.from_batches([batch])))
+                rows, unpacked = rows + len(batch), unpacked + parts[-1].get_total_buffer_size()
+                if unpacked > limit:
+                    raise self._refusal(file, too_large)
+            self._check_count(file, rows, declared.num_rows)
+        return pa.concat_tables(parts)
 
     def _cached_group(self, number: int) -> pa.ChunkedArray:
         """Return the images of a row group.
@@ -117,9 +159,8 @@ class ParquetImages:
         with self._translate_errors(file):
             opened = pq.ParquetFile(file, metadata=metadata)
             content = _image_bytes_column(opened.schema_arrow)
-            images = opened.read_row_group(group, columns=[content], use_threads=False).column(0)
-        self._check_count(file, len(images), metadata.row_group(group).num_rows)
-        return images
+            assert content is not None, "a file without images is refused when it is indexed"
+            return self._read_columns(file, opened, [group], [content]).column(0)
 
     def _check_count(self, file: Path, actual: int, declared: int) -> None:
         """Refuse a file with a wrong count of rows; pyarrow accepts it, and images would get the labels of others."""
@@ -139,6 +180,9 @@ class ParquetImages:
     def _damage_error(self, file: Path, reason: str) -> DataError:
         return self._make_error(f"{file} is damaged or incomplete ({reason})")
 
+    def _refusal(self, file: Path, reason: str) -> DataError:
+        return self._make_error(f"{file} cannot be read ({reason})")
+
 
 class ParquetDataset(ParquetImages):
     """The parquet files of a public dataset; `labels` has each row's class, and `splits` the rows of each split."""
@@ -151,6 +195,8 @@ class ParquetDataset(ParquetImages):
                 raise folder.error(f"{folder.root} holds no file {pattern}")
         every = [file for part in files.values() for file in part]
         super().__init__(every, sum(folder.facts.images(split) for split in SPLITS), folder.error)
+        if differing := self.describe_differing_classes():
+            raise folder.error(differing)
         labels = [column.fill_null(-1).to_numpy() for column in self.columns]
         self.labels = np.concatenate(
             [folder.to_class_numbers(file.name, held) for file, held in zip(every, labels, strict=True)]
@@ -159,13 +205,20 @@ class ParquetDataset(ParquetImages):
         self.splits = {split: np.arange(*part) for split, part in zip(files, pairwise(ends), strict=True)}
 
 
-def _class_names(schema: pa.Schema, label: str) -> list[str]:
-    """Return the names of the classes, which Hugging Face writes to the metadata of a file; [] if there are none."""
+def _to_plain_columns(table: pa.Table) -> pa.Table:
+    """Return a table with a column for each field of a struct, and with values in place of a dictionary's codes."""
+    flat = table.flatten()
+    columns = [each.cast(each.type.value_type) if pa.types.is_dictionary(each.type) else each for each in flat.columns]
+    return pa.table(columns, names=flat.column_names)
+
+
+def _class_names(schema: pa.Schema, label: str) -> tuple[str, ...]:
+    """Return the names of the classes, which Hugging Face writes to the metadata of a file; () if there are none."""
     try:
         names = json.loads(schema.metadata[b"huggingface"])["info"]["features"][label]["names"]
-        return [str(name) for name in names]
+        return tuple(str(name) for name in names)
     except (TypeError, LookupError, ValueError, RecursionError):
-        return []
+        return ()
 
 
 def _image_bytes_column(schema: pa.Schema) -> str | None:
@@ -173,9 +226,9 @@ def _image_bytes_column(schema: pa.Schema) -> str | None:
     if (name := _find_column(schema.names, IMAGE_COLUMNS)) is None:
         return None
     kind = schema.field(name).type
-    if kind in (pa.binary(), pa.large_binary()):
-        return name
-    return f"{name}.bytes" if pa.types.is_struct(kind) and kind.get_field_index("bytes") >= 0 else None
+    if pa.types.is_struct(kind) and kind.get_field_index("bytes") >= 0:
+        name, kind = f"{name}.bytes", kind.field("bytes").type
+    return name if kind in BINARY_TYPES else None
 
 
 def _find_column(names: Sequence[str], choices: Sequence[str]) -> str | None:

@@ -14,20 +14,21 @@ from dataclasses import dataclass
 from functools import partial
 from glob import glob
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
+from harness.data.raw_files.class_folders import LAYOUT, SPLIT_BY_FOLDER_NAME, list_class_folders
 from harness.data.raw_files.folders import read_image_file
+from harness.data.raw_files.images import MIN_IMAGE_BYTES, hash_pixels
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import OWN_SPLIT_PREFIX, DatasetFacts
 
-# the names of folders and files that contain a split
-SPLIT_BY_FOLDER_NAME = {"train": "train", "val": "valid", "valid": "valid", "validation": "valid", "test": "test"}
-IMAGE_SUFFIXES = (".jpg", ".jpeg", ".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm")
-LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>"
+if TYPE_CHECKING:
+    from harness.data.raw_files.parquet import ParquetImages
+
 MAX_IMAGES = 2_000_000  # the largest number of images in a dataset, because their names are kept in memory
 # If the hash of an image file has one of these remainders modulo 10, the image is taken for a missing split.
 SPLIT_BY_REMAINDER = {0: "test", 1: "valid"}
@@ -44,12 +45,27 @@ class _OwnImages:
     image: Callable[[int], bytes]
 
 
+class _Hashes(NamedTuple):
+    """The SHA-256 of an image's file, and of its pixels; a broken image has its name in place of the second."""
+
+    file: str
+    pixels: str
+
+
+def count_possible_images(images: Path | Sequence[str]) -> int:
+    """Return how many images a folder or parquet files may contain, without opening any file."""
+    if isinstance(images, Path):
+        return MAX_IMAGES
+    size = sum(file.stat().st_size for file in _find_files(images) if file.is_file())
+    return min(MAX_IMAGES, size // MIN_IMAGE_BYTES)
+
+
 def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[SourceDataset, DatasetFacts]:
     """Return the images in a folder or in parquet files, and the properties of the dataset that they form.
 
-    Training images that are also in another split are left out.
+    Training images whose pixels are also in another split are left out.
     """
-    listing = _list_folder(images) if isinstance(images, Path) else _list_parquet(images)
+    listing = _list_folder(images, say) if isinstance(images, Path) else _list_parquet(images, say)
     if len(listing.classes) < 2:
         problem = f"has only the class {listing.classes[0]!r}" if listing.classes else "contains no images"
         raise DataError(f"{_describe_input(images)} {problem}", LAYOUT)
@@ -57,9 +73,11 @@ def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) ->
     if strange is not None:
         raise DataError(f"the file name {strange!r} contains characters that cannot be printed", "rename this file")
     say(f"reading {len(listing.names)} images")
-    digests = list(parallel_map(partial(_hash_image, listing), range(len(listing.names))))
+    hashes = list(parallel_map(partial(_hash_image, listing), range(len(listing.names))))
+    digests, pixels = [each.file for each in hashes], [each.pixels for each in hashes]
+    _tell_of_several_classes(listing, pixels, say)
     parts = _fill_missing_splits(listing.splits, digests, say)
-    kept = _without_copies(listing.names, parts, digests, say)
+    kept = _without_copies(listing.names, parts, pixels, say)
     kept.sort(key=lambda number: (digests[number], listing.labels[number]))
     labels = np.array([listing.labels[number] for number in kept], dtype=np.int64)
     split_names = np.array([parts[number] for number in kept])
@@ -86,27 +104,8 @@ def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) ->
     )
 
 
-def _list_folder(root: Path) -> _OwnImages:
-    try:
-        folders = {subfolder.name: subfolder for subfolder in _subfolders(root)}
-        # `train` can also be a class, such as a class of vehicles
-        split = folders.keys() <= SPLIT_BY_FOLDER_NAME.keys() or any(
-            _subfolders(folders[name]) for name in SPLIT_BY_FOLDER_NAME if name in folders
-        )
-        if split and (others := folders.keys() - SPLIT_BY_FOLDER_NAME):
-            problem = f"{root} has the folder {min(others)} beside folders of splits"
-            raise DataError(problem, f"remove it, or rename it to one of {', '.join(SPLIT_BY_FOLDER_NAME)}")
-        tops = (
-            [(SPLIT_BY_FOLDER_NAME[name], folder) for name, folder in folders.items()] if split else [("train", root)]
-        )
-        rows = [
-            (part, subfolder.name, file)
-            for part, top in tops
-            for subfolder in _subfolders(top)
-            for file in _image_files(subfolder)
-        ]
-    except OSError as error:
-        raise DataError(f"{error.filename} cannot be read ({error.strerror})") from error
+def _list_folder(root: Path, say: Callable[[str], None]) -> _OwnImages:
+    rows = list_class_folders(root, say)
     classes = tuple(sorted({name for _, name, _ in rows}))
     numbers = {name: number for number, name in enumerate(classes)}
     names = [str(file.relative_to(root)) for _, _, file in rows]
@@ -114,24 +113,14 @@ def _list_folder(root: Path) -> _OwnImages:
     return _OwnImages(names, labels, classes, [part for part, _, _ in rows], partial(read_image_file, root, names))
 
 
-def _subfolders(path: Path) -> list[Path]:
-    return sorted(child for child in path.iterdir() if child.is_dir() and not child.name.startswith("."))
+def _find_files(patterns: Sequence[str]) -> list[Path]:
+    return sorted({Path(file) for pattern in patterns for file in glob(pattern, recursive=True)})
 
 
-def _image_files(folder: Path) -> list[Path]:
-    """Return the images of a class; raise DataError if there are none, as in a folder of a split named `Training`."""
-    files = sorted(
-        file for file in folder.iterdir() if file.suffix.lower() in IMAGE_SUFFIXES and not file.name.startswith(".")
-    )
-    if not files:
-        raise DataError(f"{folder} contains no images", LAYOUT)
-    return files
-
-
-def _list_parquet(patterns: Sequence[str]) -> _OwnImages:
+def _list_parquet(patterns: Sequence[str], say: Callable[[str], None]) -> _OwnImages:
     from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
-    files = sorted({Path(file) for pattern in patterns for file in glob(pattern, recursive=True)})
+    files = _find_files(patterns)
     if not files:
         raise DataError(f"there is no file {_describe_input(patterns)}")
     rows = ParquetImages(files, MAX_IMAGES, DataError)
@@ -141,8 +130,13 @@ def _list_parquet(patterns: Sequence[str]) -> _OwnImages:
         raise DataError(f"{rows.describe_row(unlabelled)}: the image has no label", "leave out files without labels")
     if len(kinds := {type(label) for label in labels}) > 1 or not kinds <= {int, str, bool}:
         raise DataError(f"{_describe_input(patterns)}: each label must be a whole number, or each label a text")
+    if kinds == {int} and (differing := rows.describe_differing_classes()):
+        labels = _name_labels(files, rows)
+        say(f"{differing}, so classes are matched by name")
+    named = dict(enumerate(next(iter(rows.class_names.values()), ())))
+    if named and kinds == {int} and (unnamed := [file for file in files if file not in rows.class_names]):
+        say(f"{len(unnamed)} files without a list of classes, such as {unnamed[0]}, get the list of the other files")
     values = {value: number for number, value in enumerate(sorted(set(labels)))}
-    named = dict(enumerate(rows.class_names))
     places = [(file, row) for file, column in zip(files, rows.columns, strict=True) for row in range(len(column))]
     return _OwnImages(
         [f"{file}/{row}" for file, row in places],
@@ -153,17 +147,52 @@ def _list_parquet(patterns: Sequence[str]) -> _OwnImages:
     )
 
 
+def _name_labels(files: Sequence[Path], rows: ParquetImages) -> list[str]:
+    """Return the name of each row's class, according to the list of classes in the row's own file."""
+    named_labels = []
+    for file, column in zip(files, rows.columns, strict=True):
+        names, labels = rows.class_names.get(file, ()), column.to_pylist()
+        for label in sorted(set(labels)):
+            if not 0 <= label < len(names) or names.count(names[label]) > 1:
+                problem = (
+                    f"{rows.describe_differing_classes()}, and {file} has no name of its own for the label {label}"
+                )
+                raise DataError(problem, "write all files with the same list of classes")
+        named_labels += [names[label] for label in labels]
+    return named_labels
+
+
 def _split_of_file(file: Path) -> str:
     """Return the split that a file such as `test-00000-of-00001.parquet` or `test/0000.parquet` contains."""
     word = re.split(r"[^a-z]", file.name)[0]
     return SPLIT_BY_FOLDER_NAME.get(word) or SPLIT_BY_FOLDER_NAME.get(file.parent.name, "train")
 
 
-def _hash_image(listing: _OwnImages, number: int) -> str:
+def _hash_image(listing: _OwnImages, number: int) -> _Hashes:
+    content = b""
     try:
-        return hashlib.sha256(listing.image(number)).hexdigest()
+        content = listing.image(number)
+        pixels = hash_pixels(content)
     except DataError:  # the image is reported, or left out, when it is prepared
-        return hashlib.sha256().hexdigest()
+        pixels = listing.names[number]
+    return _Hashes(hashlib.sha256(content).hexdigest(), pixels)
+
+
+def _tell_of_several_classes(listing: _OwnImages, pixels: Sequence[str], say: Callable[[str], None]) -> None:
+    """Tell the user of images that are in several classes; only the user can know which class is right."""
+    first_with_pixels: dict[str, int] = {}
+    conflicts: dict[int, int] = {}
+    for number, digest in enumerate(pixels):
+        first = first_with_pixels.setdefault(digest, number)
+        if listing.labels[number] != listing.labels[first]:
+            conflicts.setdefault(first, number)
+    if conflicts:
+        first = min(conflicts)
+        pair = " and ".join(
+            f"{listing.names[number]} ({listing.classes[listing.labels[number]]!r})"
+            for number in (first, conflicts[first])
+        )
+        say(f"{len(conflicts)} images are in several classes, such as {pair}; remove the copies whose class is wrong")
 
 
 def _fill_missing_splits(splits: Sequence[str], digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
@@ -182,14 +211,15 @@ def _without_copies(
 ) -> list[int]:
     """Return the numbers of the images that stay in the dataset.
 
-    If the same file is in several splits, it stays only in `test` or, if it is not there, in `valid`.
+    `digests` are the hashes of the pixels. If the same pixels are in several splits, they stay only in `test` or, if
+    they are not there, in `valid`.
     """
     owners = {digest: number for split in SPLITS for number, digest in enumerate(digests) if splits[number] == split}
     copies = [number for number, digest in enumerate(digests) if splits[number] != splits[owners[digest]]]
     if copies:
         pair = f"{names[copies[0]]} and {names[owners[digests[copies[0]]]]}"
         kept = "each stays only in the last of train, valid and test"
-        say(f"{len(copies)} images have an exact copy in another split, such as {pair}; {kept}")
+        say(f"{len(copies)} images have the same pixels as an image of another split, such as {pair}; {kept}")
     return sorted(set(range(len(names))) - set(copies))
 
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS
 from harness.data.preparation.prepare_command import generate_missing_datasets
 from harness.data.storage.prepared_dataset import open_dataset
@@ -74,11 +73,9 @@ def test_invalid_commands(command: list[str], words: str, here: Site, capsys: py
 
 
 def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
-    """Check that a sweep generates small stand-in datasets itself, and names the command that prepares a real one."""
-    generate_missing_datasets({"flowers-stand-in"}, here.data, lambda _: None)
-    assert (here.data / "flowers-stand-in/manifest.json").exists()
-    with pytest.raises(DataError, match=r"harness prepare flowers --source FOLDER"):
-        generate_missing_datasets({"flowers"}, here.data, lambda _: None)
+    """Check that a sweep generates small stand-in datasets itself, and leaves a real one to the user."""
+    generate_missing_datasets({"flowers", "flowers-stand-in"}, here.data, lambda _: None)
+    assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-stand-in"]
 
 
 @pytest.mark.slow
