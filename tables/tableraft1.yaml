@@ -6,6 +6,7 @@ columns: {model: Model, predictor: Predictor, cross_model: Cross-model weight}
 bold: {best: false}
 rows:
   - {cell: rand_baseline, model: Rand-Baseline}
+  - {cell: rand_baseline_lp, model: Rand-Baseline-LP, predictor: linear}
   - {cell: byol, model: BYOL, predictor: MLP}
   - {cell: byol_prime, model: "BYOL'", predictor: MLP, cross_model: 1}
   - {cell: raft, model: RAFT, predictor: MLP, cross_model: -1}
@@ -21,9 +22,10 @@ rows:
   - {cell: byol_lpi, model: BYOL-LPI, predictor: linear}
 paper:
   rand_baseline:
+    linear_raft.top1: {mean: 42.74, half_range: 0.41}
+  rand_baseline_lp:
     pretrain.align: {mean: 0.007809}
     pretrain.uniform: {mean: -0.51}
-    linear_raft.top1: {mean: 42.74, half_range: 0.41}
   byol:
     pretrain.align: {mean: 0.002503}
     pretrain.uniform: {mean: -2.22}
@@ -75,9 +77,11 @@ paper:
 source: Shi et al. 2020 (arXiv 2011.10944), Table 1; three seeds, with a ± that the paper does not explain
 notes:
   - Lower is better for the align and uniform losses, which are means over the last 10 epochs.
-  - The untrained encoder has no align and uniform losses, because these losses are measured during pretraining.
   - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
     nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). A higher result need not be a fault.
+  - The paper's row Rand-Baseline is two rows here. The first is the untrained encoder alone. The second adds an
+    untrained projector and linear predictor, and passes the training batches through them with a learning rate of 0, to
+    measure the two losses. Its accuracy differs from the first row's only because batch norm has then seen the images.
 doubts:
   - BYOL's top-1 accuracy is 64.32 in this table, but 68.08 ± 0.84 in the text of the RAFT paper.
   - Our copy of the RAFT paper is a damaged scan. From it, we reconstructed the uniform losses of BYOL, BYOL-LP,

@@ -6,6 +6,7 @@ columns: {model: Model, predictor: Predictor, cross_model: Cross-model weight}
 bold: {best: false}
 rows:
   - {cell: rand_baseline, model: Rand-Baseline}
+  - {cell: rand_baseline_lp, model: Rand-Baseline-LP, predictor: linear}
   - {cell: raft_-0.1, model: RAFT, predictor: MLP, cross_model: -0.1}
   - {cell: raft_-1.0, model: RAFT, predictor: MLP, cross_model: -1}
   - {cell: raft_-10.0, model: RAFT, predictor: MLP, cross_model: -10}
@@ -20,9 +21,10 @@ rows:
   - {cell: byol_prime_np_100.0, model: "BYOL'-NP", cross_model: 100}
 paper:
   rand_baseline:
+    linear_raft.top1: {mean: 42.74, half_range: 0.41}
+  rand_baseline_lp:
     pretrain.align: {mean: 0.00781}
     pretrain.uniform: {mean: -0.51}
-    linear_raft.top1: {mean: 42.74, half_range: 0.41}
   raft_-0.1:
     pretrain.align: {mean: 8.37e-05}
     pretrain.uniform: {mean: -2.0}
@@ -74,9 +76,11 @@ paper:
 source: Shi et al. 2020 (arXiv 2011.10944), Table 3; three seeds, with a ± that the paper does not explain
 notes:
   - Lower is better for the align and uniform losses.
-  - The untrained encoder has no align and uniform losses, because these losses are measured during pretraining.
   - BYOL on CIFAR-10 with a ResNet-18 is published far above this paper's 64 to 71, with other recipes at 32 px (86.9 by
     nearest neighbours in lightly, 92.58 by a linear classifier in solo-learn). A higher result need not be a fault.
+  - The paper's row Rand-Baseline is two rows here. The first is the untrained encoder alone. The second adds an
+    untrained projector and linear predictor, and passes the training batches through them with a learning rate of 0, to
+    measure the two losses. Its accuracy differs from the first row's only because batch norm has then seen the images.
 doubts:
   - The uniform losses of RAFT-LP with weight -1 and of BYOL'-NP with weight 1 are -2.25 and -0.12 in this table, but
     -2.23 and -0.10 in Table 1 of the RAFT paper.

@@ -67,7 +67,7 @@ own:
   raft_r18_300ep:
     objective.tau_base: {complement: 1.0}
     optimizer.base_lr: {relative: 3.0e-4}
-    schedule.epochs: {value: 300}
+    schedule.epochs: {table: {300: 300, 10: 10}}
     schedule.update_batch: {value: 128}
     schedule.statistics_batch: {value: 128}
   supervised_r50:

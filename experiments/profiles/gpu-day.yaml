@@ -18,7 +18,7 @@ pretrain:
     table:
       {resnet50: resnet18_cifar, resnet101: resnet18_cifar, resnet152: resnet18_cifar, resnet200: resnet18_cifar,
        resnet18: resnet18_cifar}
-  schedule.epochs: {table: {300: 150, 1000: 200, 200: 100}}
+  schedule.epochs: {table: {300: 150, 1000: 200, 200: 100, 10: 10}}
 logistic:
   data.image_size: {value: 32}
 finetune:

@@ -23,7 +23,7 @@ pretrain:
   objective.tau_base: {complement: 5.0}   # with 405 updates instead of 94,000, the target network must move faster
   optimizer.base_lr: {relative: 1.0}
   optimizer.weight_decay: {relative: 1.0e-4}
-  schedule.epochs: {table: {300: 40, 1000: 80}}
+  schedule.epochs: {table: {300: 40, 1000: 80, 10: 10}}
   schedule.warmup_epochs: {table: {10: 2, 0: 0}}
   schedule.update_batch: {factor: 0.03125, floor: 16}
   schedule.statistics_batch: {factor: 0.03125, floor: 4}   # 128 and 64 both become 4, so they are one run in Table 16

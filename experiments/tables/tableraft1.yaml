@@ -10,6 +10,8 @@ seeds: [0, 1, 2]
 evaluate: linear_raft
 cells:
   - {id: rand_baseline, untrained: true}
+  # the untrained weights, measured like all other rows: on the training batches of ten epochs
+  - {id: rand_baseline_lp, set: {model.predictor: [128], optimizer.base_lr: 0.0, schedule.epochs: 10}}
   - {id: byol, set: {}}
   - {id: byol_prime, set: {objective.name: align, objective.cross_model: 1.0}}
   - {id: raft, set: {objective.name: align, objective.cross_model: -1.0}}

@@ -156,7 +156,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
         results |= accuracy
         flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
     record = replace(run.record, output=output, environment=run.record.environment | {"compiled": compiled})
-    return replace(record, state="done", results=results, flags=flags, cost=cost)
+    return replace(record, state="done", results=results, flags=flags, cost=cost, directions=task.directions.results())
 
 
 def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:

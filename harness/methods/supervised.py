@@ -9,6 +9,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from harness.methods.base import Method, Outputs
+from harness.models.heads import Classifier
 
 
 class Supervised(Method):
@@ -21,12 +22,16 @@ class Supervised(Method):
         self.network, self.classes, self.label_smoothing = network, classes, label_smoothing
 
     def loss(self, view: Tensor, labels: Tensor) -> tuple[Tensor, Outputs]:
-        (logits,) = self.run_network(self.network, view)
+        head, outputs = self.network, {}
+        if isinstance(head, Classifier):  # the encoder runs by itself, so that its output can be observed
+            (view,) = self.run_network(head.encoder, view)
+            head, outputs = head.classifier, {"representations": view}
+        (logits,) = self.run_network(head, view)
         if labels.ndim == 1:
             loss = smoothed_cross_entropy(logits, labels, self.label_smoothing)
         else:
             loss = multilabel_bce(logits, labels)
-        return loss, {"correct": is_top1_correct(logits, labels)}
+        return loss, outputs | {"correct": is_top1_correct(logits, labels)}
 
     def loss_range(self) -> tuple[float, float]:
         return smoothed_label_entropy(self.classes, self.label_smoothing), math.inf

@@ -32,6 +32,14 @@ class CodeVersion:
     code: str = ""
 
 
+@dataclass(frozen=True)
+class DirectionCounts:
+    """How many representations pointed into each sector of a circle after `update` updates of a pretraining."""
+
+    update: int
+    counts: tuple[int, ...]
+
+
 @dataclass(frozen=True, kw_only=True)
 class Record:
     """Everything that is known about one run.
@@ -42,6 +50,7 @@ class Record:
         inputs: a digest of everything from which the run was made, by the names that tracking/inputs.py explains.
         output: a digest of what the run has made, which other runs record among their inputs.
         results: the results of the run by the name of the metric; accuracies are in percent.
+        directions: how the representations of a pretraining were spread, for Figure 3 of the RAFT paper.
         cost: what the run has cost, such as seconds and updates.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
         losses: how many earlier attempts in a row ended because their process died without saving a new checkpoint.
@@ -62,6 +71,7 @@ class Record:
     ended_unix_s: float | None = None
     results: dict[str, float] = field(default_factory=dict)
     flags: dict[str, bool] = field(default_factory=dict)
+    directions: tuple[DirectionCounts, ...] = ()
     selection: dict[str, Any] = field(default_factory=dict)
     cost: dict[str, float] = field(default_factory=dict)
     error: str | None = None

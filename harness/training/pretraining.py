@@ -19,6 +19,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
+from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
 from harness.training.online_classifier import OnlineClassifier
 from harness.training.precision import parameter_dtype
@@ -89,6 +90,7 @@ class Pretraining:
         self._sums: dict[str, Tensor | float] = {}  # alignment and uniformity, summed over the last epochs
         summed = total_updates(min(AVERAGED_EPOCHS, spec.schedule.epochs), images, spec.schedule.update_batch)
         self._sum_from = self.total - max(1, summed)
+        self.directions = DirectionLog(self.total, ranks)
 
     def feed(self, first: int) -> Iterator[TrainingBatch]:
         return self._feed.batches(first, self.total)
@@ -101,6 +103,8 @@ class Pretraining:
         self._last = loss, outputs = train_step(self.state, groups)
         if self._classifier is not None:
             self._classifier.update(step, outputs["representations"], batch.labels)
+        if "representations" in outputs:
+            self.directions.keep(step + 1, outputs["representations"])
         if step >= self._sum_from and "projections" in outputs:
             metrics = alignment_and_uniformity(outputs, self.ranks)
             self._sums = {name: self._sums.get(name, 0.0) + value for name, value in metrics.items()}
@@ -122,6 +126,7 @@ class Pretraining:
         self._first_updates.check()
         state, (loss, outputs) = self.state, self._last
         metrics = state.last_update_metrics(loss)
+        self.directions.count(state.step)
         if "correct" in outputs:
             metrics["train_top1"] = self.ranks.percentage(outputs["correct"])
         if "projections" in outputs:
@@ -165,11 +170,14 @@ class Pretraining:
     def state_dict(self) -> dict[str, Any]:
         sums = {name: float(total) for name, total in self._sums.items()}
         state = {**self.state.state_dict(), "history": self.history, "sums": sums}
+        state["directions"] = self.directions.state_dict()
         return state if self._classifier is None else {**state, "classifier": self._classifier.state.state_dict()}
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self.state.load_state_dict(state)
         self.history, self._sums = list(state["history"]), dict(state["sums"])
+        if "directions" in state:  # checkpoints of earlier versions have none
+            self.directions.load_state_dict(state["directions"])
         if self._classifier is not None and "classifier" in state:  # the run may have begun without the classifier
             self._classifier.state.load_state_dict(state["classifier"])
 

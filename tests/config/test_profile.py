@@ -143,7 +143,7 @@ def test_null_values_are_not_converted(table: Write) -> None:
 
 
 @pytest.mark.parametrize(
-    ("table", "profile", "cells"), [("5b", "imagenet", 8), ("5b", "cifar10", 0), ("raft1", "cifar10", 14)]
+    ("table", "profile", "cells"), [("5b", "imagenet", 8), ("5b", "cifar10", 0), ("raft1", "cifar10", 15)]
 )
 def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
     """Check that a cell counts as being at the paper's scale only if the profile changes none of its settings."""

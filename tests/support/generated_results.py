@@ -19,7 +19,7 @@ from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record
+from harness.tracking.record import DirectionCounts, Record
 from harness.tracking.store import TrackedRun
 
 StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
@@ -87,6 +87,26 @@ class GeneratedResults:
         return None
 
 
+class GeneratedResultsWithRecords(GeneratedResults):
+    """Generated results whose pretrainings have records, with three sectors that hold 1, 0 and 3 images."""
+
+    def record(self, key: str) -> Record | None:
+        if key not in self._stored or key not in self._curves:
+            return None
+        directions = tuple(DirectionCounts(point.step, (1, 0, 3)) for point in self._curves[key][2::3])
+        state = self._stored[key].state
+        return Record(
+            key=key,
+            kind="pretrain",
+            state=state,
+            spec={},
+            commit="",
+            environment={},
+            started_unix_s=0,
+            directions=directions,
+        )
+
+
 def reported_steps(spec: PretrainSpec) -> list[int]:
     """Return the updates at which a generated run reports; the last one is the run's last update."""
     images = DATASETS[spec.data.dataset].images(spec.data.split)
@@ -126,4 +146,4 @@ def figure_inputs(
         else:
             results = GeneratedResults([expansion], state, scores_near_paper(layout) if like_paper else generated_score)
             tables[name] = build_table(layout, expansion, collect_results(expansion, results))
-    return tables, CurveReader(GeneratedResults(expansions.values(), state), expansions.values())
+    return tables, CurveReader(GeneratedResultsWithRecords(expansions.values(), state), expansions.values())

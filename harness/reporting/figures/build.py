@@ -8,6 +8,7 @@ from dataclasses import replace
 from harness.reporting.figures.figure_data import DataPoint, FigureData, PanelData, Trace
 from harness.reporting.figures.learning_curves import CurveReader, LearningCurve
 from harness.reporting.figures.missing import summarise_missing
+from harness.reporting.figures.rings import build_rings
 from harness.reporting.layouts.figure_layout import CurveLayout, FigureLayout, PanelLayout, PointLayout, SeriesLayout
 from harness.reporting.tables.footer import describe_replaced_settings, equal_cell_notes
 from harness.reporting.tables.row_labels import all_replacements
@@ -69,6 +70,8 @@ class _PanelBuilder:
 
     def panel(self, letter: str, panel: PanelLayout) -> PanelData:
         """Return a panel with its numbers; for learning curves, the x axis is as long as our training."""
+        if panel.rings is not None:
+            return PanelData(letter, panel, build_rings(panel.title, panel.rings, self._curves))
         if not panel.curves:
             return PanelData(
                 letter, panel, tuple(trace for series in panel.series for trace in self._series_traces(series))

@@ -37,11 +37,12 @@ class Trace:
     """Points of a figure that are drawn together.
 
     The form `beyond` stands for the part of a seed's learning curve after the last epoch that all seeds have reached.
+    In a `ring`, x is the middle of a sector in degrees, and y the fraction of the images in this sector.
     """
 
     series: str
     side: Side
-    form: Literal["points", "curve", "beyond"]
+    form: Literal["points", "curve", "beyond", "ring"]
     style: SeriesStyle
     points: tuple[DataPoint, ...]
 

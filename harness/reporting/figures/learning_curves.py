@@ -12,7 +12,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.results import Results
 
 SeedCurve = tuple[tuple[float, float], ...]  # pairs of epoch and value, sorted by epoch
@@ -97,6 +97,11 @@ class CurveReader:
     def epochs(self, table: str, cell: str) -> int | None:
         """Return the number of epochs of a cell's pretraining at this profile; None if the cell has no pretraining."""
         return max((spec.schedule.epochs for spec, _ in self._pretrainings(table, cell).values()), default=None)
+
+    def first_pretraining(self, table: str, cell: str) -> tuple[PretrainSpec, Record] | None:
+        """Return the spec and record of the pretraining of a cell's first seed; None if it has no record."""
+        spec, key = next(iter(self._pretrainings(table, cell).values()), (None, ""))
+        return (spec, record) if spec and (record := self._results.record(key)) else None
 
     def _pretrainings(self, table: str, cell: str) -> dict[int, tuple[PretrainSpec, str]]:
         """Return the spec and key of each pretraining of a cell, by seed."""

@@ -33,6 +33,12 @@ def summarise_missing(panels: Iterable[PanelData]) -> str:
     expected = {
         noun: list(_expected_points(panels, form)) for noun, form in (("curves", "curve"), ("points", "points"))
     }
+    expected["panels"] = [
+        ExpectedPoint(panel.layout.title, panel.letter, "", point.status, point.y is not None)
+        for panel in panels
+        if panel.layout.rings
+        for point in panel.traces[0].points[:1]
+    ]
     parts = [_count_and_name_missing(noun, ours) for noun, ours in expected.items() if ours]
     return f"Ours: {'; '.join(parts)}." if parts else ""
 

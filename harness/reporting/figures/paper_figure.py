@@ -19,6 +19,7 @@ from matplotlib.font_manager import FontProperties
 from matplotlib.layout_engine import ConstrainedLayoutEngine
 from matplotlib.legend import Legend
 from matplotlib.lines import Line2D
+from matplotlib.patches import Wedge
 from matplotlib.patheffects import withStroke
 from matplotlib.textpath import text_to_path
 from matplotlib.ticker import FixedLocator, NullLocator
@@ -40,6 +41,9 @@ from harness.reporting.layouts.figure_layout import MAX_COLOURS, AxisLayout
 
 DASHES: Any = (0, (3, 1.5))
 MARGIN_IN, GAP_IN = 0.06, 0.05  # the width of the outer margin, and of the gap between the parts of a figure, in inches
+RING_PANEL_HEIGHT_IN = 1.15
+EVEN_RING_WIDTH = 0.2  # the width of a ring whose sectors all have equally many images; its middle has the radius 1
+RING_DISTANCE = 3.6  # between the centres of two rings
 TITLE_FONT_PT, NOTE_FONT_PT = 8.0, 6.5  # font sizes of titles and notes in points
 
 
@@ -56,6 +60,7 @@ def draw_paper_figure(data: FigureData) -> Figure:
     columns = data.layout.columns
     width = COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN
     rows = math.ceil(len(data.panels) / columns)
+    panel_height = RING_PANEL_HEIGHT_IN if all(panel.layout.rings for panel in data.panels) else PANEL_HEIGHT_IN
     figure = Figure(figsize=(width, 1.0), dpi=DPI)
     FigureCanvasAgg(figure)
     head = [
@@ -66,14 +71,14 @@ def draw_paper_figure(data: FigureData) -> Figure:
     legend = _add_legend(figure, data, width)
     legend_height = legend.get_window_extent().height / figure.dpi if legend else 0.0
     top, bottom = MARGIN_IN + _height(head) + GAP_IN, MARGIN_IN + _height(notes) + GAP_IN + legend_height + GAP_IN
-    height = top + rows * PANEL_HEIGHT_IN + bottom
+    height = top + rows * panel_height + bottom
     figure.set_size_inches(width, height)
     _draw_text(figure, head, height - MARGIN_IN)
     _draw_text(figure, notes, MARGIN_IN + _height(notes))
     if legend is not None:
         legend.set_loc("lower left")
         legend.set_bbox_to_anchor((MARGIN_IN / width, (MARGIN_IN + _height(notes) + GAP_IN) / height))
-    area = (MARGIN_IN / width, bottom / height, 1 - 2 * MARGIN_IN / width, rows * PANEL_HEIGHT_IN / height)
+    area = (MARGIN_IN / width, bottom / height, 1 - 2 * MARGIN_IN / width, rows * panel_height / height)
     layout = ConstrainedLayoutEngine(rect=area, w_pad=0.02, h_pad=0.03, wspace=0.04, hspace=0.03)
     figure.set_layout_engine(layout)
     axes = figure.subplots(rows, columns, squeeze=False)
@@ -94,6 +99,11 @@ def _draw_panel(axes: Axes, data: PanelData) -> None:
     title = f"{data.letter} {panel.title}".strip()
     if title:
         axes.set_title(title, loc="left")
+    if not traces:
+        axes.text(0.5, 0.5, "no numbers yet", transform=axes.transAxes, ha="center", va="center", color=GREY)
+    if panel.rings:
+        _draw_rings(axes, panel.x, traces)
+        return
     points = [point for trace in traces for point in trace.points if point.y is not None]
     _set_up_axis(axes, "x", panel.x, [point.x for point in points])
     _set_up_axis(axes, "y", panel.y, [y for point in points for y in (point.y, point.low, point.high) if y is not None])
@@ -101,8 +111,27 @@ def _draw_panel(axes: Axes, data: PanelData) -> None:
     for trace in traces:
         (_draw_points if trace.form == "points" else _draw_curve)(axes, trace)
     _draw_labels(axes, traces)
-    if not traces:
-        axes.text(0.5, 0.5, "no numbers yet", transform=axes.transAxes, ha="center", va="center", color=GREY)
+
+
+def _draw_rings(axes: Axes, axis: AxisLayout, rings: Sequence[Trace]) -> None:
+    """Draw the rings side by side.
+
+    The width of a sector grows with the square root of its images, so that a ring still fits if one sector has all.
+    """
+    centres = [RING_DISTANCE * number for number in range(len(rings))]
+    for centre, ring in zip(centres, rings, strict=True):
+        half_sector = 180 / len(ring.points)
+        for point in ring.points:
+            if point.y:
+                width = EVEN_RING_WIDTH * math.sqrt(point.y * len(ring.points))
+                angles = (point.x - half_sector, point.x + half_sector)
+                colour = PALETTE[ring.style.colour]
+                axes.add_patch(Wedge((centre, 0), 1 + width / 2, *angles, width=width, color=colour, linewidth=0.1))
+    edge = RING_DISTANCE / 2
+    axes.set(xlabel=axis.title, xlim=(-edge, max(centres, default=4 * RING_DISTANCE) + edge), ylim=(-edge, edge))
+    axes.set(aspect="equal", yticks=[], frame_on=False)
+    axes.set_xticks(centres, [ring.series for ring in rings])
+    axes.tick_params(length=0)
 
 
 def _draw_points(axes: Axes, trace: Trace) -> None:
@@ -240,7 +269,7 @@ def _add_legend(figure: Figure, data: FigureData, width: float) -> Legend | None
 
 
 def _legend_handles(data: FigureData) -> Iterator[Line2D]:
-    drawn = [trace for panel in data.panels for trace in panel.traces if trace.has_values]
+    drawn = [trace for panel in data.panels for trace in panel.traces if trace.has_values and trace.form != "ring"]
     styles = {trace.series: trace.style for trace in drawn}
     ours = {trace.series for trace in drawn if trace.side == "ours"}
     for series, style in sorted(styles.items(), key=lambda item: item[1].marker):

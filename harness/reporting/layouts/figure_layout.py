@@ -85,14 +85,23 @@ class CurveLayout:
 
 
 @dataclass(frozen=True, kw_only=True)
+class RingsLayout:
+    """A row of rings, which show in which directions the representations of a cell point during its pretraining."""
+
+    table: str
+    cell: str
+
+
+@dataclass(frozen=True, kw_only=True)
 class PanelLayout:
-    """A panel of a figure, which shows either series of points or learning curves."""
+    """A panel of a figure, which shows series of points, learning curves or rings; rings need no y axis."""
 
     x: AxisLayout
-    y: AxisLayout
+    y: AxisLayout = AxisLayout(title="")
     title: str = ""
     series: tuple[SeriesLayout, ...] = ()
     curves: tuple[CurveLayout, ...] = ()
+    rings: RingsLayout | None = None
 
     @property
     def series_and_curves(self) -> tuple[SeriesLayout | CurveLayout, ...]:
@@ -169,6 +178,8 @@ class FigureLayout:
                         yield CellReference(point_key, point.table or series.table, point.cell, series.metric)
             for j, curve in enumerate(panel.curves):
                 yield CellReference(f"panels[{i}].curves[{j}]", curve.table, curve.cell, curve.end)
+            if panel.rings is not None:
+                yield CellReference(f"panels[{i}].rings", panel.rings.table, panel.rings.cell, None)
 
 
 MAX_COLOURS = 4  # with more than four colours, some would look the same in greyscale

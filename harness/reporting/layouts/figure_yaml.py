@@ -26,8 +26,8 @@ def read_figure_layout(figure: str) -> tuple[FigureLayout, YamlDocument]:
         for name, axis in (("x", panel.x), ("y", panel.y)):
             if axis.labels and len(axis.labels) != len(axis.ticks):
                 raise document.error(f"panels[{i}].{name}.labels", "must be one label per tick")
-        if bool(panel.series) == bool(panel.curves):
-            raise document.error(f"panels[{i}]", "must have either series or curves")
+        if sum(map(bool, (panel.series, panel.curves, panel.rings))) != 1:
+            raise document.error(f"panels[{i}]", "must have either series or curves or rings")
     labels = {series.label for panel in layout.panels for series in panel.series_and_curves}
     if layout.legend and sorted(layout.legend) != sorted(labels):
         raise document.error("legend", f"must be these labels in some order: {', '.join(sorted(labels))}")

@@ -31,8 +31,8 @@ LAYOUTS = {table: layout_of(table) for table in table_layout_ids()}
 def test_there_are_claims_about_every_table() -> None:
     """Check that there are claims about every table of results that a paper draws conclusions from."""
     tables = {cell.partition(":")[0] for claim in CLAIMS.values() for cell, _ in claim.cells}
-    # Tables 6 and 10 print no results, and for the tables on detection and fractions, the paper prints no numbers.
-    results = set(LAYOUTS) - {"6", "10", "detection", "fractions", "fractions_encoders"}
+    # Tables 6 and 10 print no results, and for the other tables in this set, the papers print no numbers.
+    results = set(LAYOUTS) - {"6", "10", "detection", "fractions", "fractions_encoders", "raft_supervised"}
     assert results - tables == {"11", "12"}  # Tables 11 and 12 repeat Table 4, so no claim refers to them
     assert len(CLAIMS) >= 100
     assert sum(claim.source.startswith("RAFT") for claim in CLAIMS.values()) >= 10

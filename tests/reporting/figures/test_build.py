@@ -166,6 +166,16 @@ def test_curves_end_at_the_numbers_of_the_table() -> None:
     assert ours.y == pytest.approx(sum(seeds) / 3)
 
 
+def test_rings_show_the_recorded_directions() -> None:
+    """Check that RAFT's Figure 3 shows the counts of each record by epoch, and names the panels that have none."""
+    states = {"raft": "pending", "byol_np": "diverged"}
+    shown = _picture("raft3", state=lambda cell, _: states.get(cell, "done"))
+    rings = _traces(shown, "ours", "ring", panel=1)
+    assert list(rings) == ["75", "150", "225", "300"]
+    assert [(mark.x, mark.y) for mark in rings["300"].points] == [(60, 0.25), (180, 0), (300, 0.75)]
+    assert shown.footnotes[0] == "Ours: 3 of 5 panels (diverged: BYOL without predictor; missing: RAFT)."
+
+
 def test_a_seed_that_finishes_before_the_others() -> None:
     """Check that the curve of a finished seed is drawn to its end while other seeds are running, with a footnote."""
     shown = _picture("7", state=lambda _cell, seed: "running" if seed else "done")
@@ -232,6 +242,7 @@ def test_the_csv_has_a_row_for_each_mark(figure: str) -> None:
         assert row["y"] == "" if mark.y is None else float(row["y"]) == pytest.approx(mark.y, rel=1e-11)
         if trace.side == "ours" and mark.y is not None:
             assert re.fullmatch(r"([0-9a-f]{16} ?)+", row["run_keys"])
-            assert mark.status == ("partial" if len(read_table_file(mark.table)[0].seeds) > 2 else "complete")
+            lacks_a_seed = trace.form != "ring" and len(read_table_file(mark.table)[0].seeds) > 2
+            assert mark.status == ("partial" if lacks_a_seed else "complete")
         if trace.side == "paper":
             assert row["run_keys"] == row["status"] == ""

@@ -54,11 +54,19 @@ def test_marks_have_the_coordinates_of_the_data(drawn: tuple[FigureData, Figure]
     shown, figure = drawn
     for axes, panel in zip(figure.axes, shown.panels, strict=True):
         lines = [line for line in axes.get_lines() if not line.get_label().startswith("_")]
-        wanted = [trace for trace in panel.traces if trace.has_values and trace.form != "beyond"]
+        wanted = [trace for trace in panel.traces if trace.has_values and trace.form in ("points", "curve")]
         assert [line.get_label() for line in lines] == [f"{trace.series}, {trace.side}" for trace in wanted]
         for line, trace in zip(lines, wanted, strict=True):
             data = [(mark.x, math.nan if mark.y is None else mark.y) for mark in trace.points]
             np.testing.assert_array_equal(line.get_xydata(), data)
+
+
+def test_a_ring_is_wide_where_it_has_many_images() -> None:
+    """Check that the sectors of a ring lie at their angles, with widths that grow as the root of their images."""
+    few, many, following, *_ = _drawn(_picture("raft3")).axes[0].patches
+    assert [(sector.theta1, sector.theta2) for sector in (few, many)] == [(0, 120), (240, 360)]
+    assert many.width / few.width == pytest.approx(math.sqrt(3))
+    assert few.center == many.center != following.center
 
 
 def test_our_points_are_filled_and_the_paper_s_hollow() -> None:

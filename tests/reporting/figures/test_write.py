@@ -16,7 +16,7 @@ from tests.support.generated_results import figure_inputs
 
 def test_all_figures_of_the_papers_can_be_requested() -> None:
     """Check that every figure of the two papers that shows numbers can be requested."""
-    assert figure_ids() == ["1", "3a", "3b", "4", "5", "6", "7", "collapse", "raft4", "raft5"]
+    assert figure_ids() == ["1", "3a", "3b", "4", "5", "6", "7", "collapse", "raft3", "raft4", "raft5"]
 
 
 @pytest.mark.parametrize("figure", ["3b", "raft4"])

@@ -59,7 +59,7 @@ def test_the_labels_of_a_row_match_its_objective() -> None:
 
 # All tables of the BYOL paper, the RAFT paper's tables with numbers, and our own.
 TABLES = """1a 1b 2a 2b 3 4a 4b 5a 5b 6 7 8 9 10 11 12 13 14a 14b 15a 15b 16 17 18 19 20 21 22
-    detection extras fractions fractions_encoders raft1 raft3 simclr_steps"""
+    detection extras fractions fractions_encoders raft1 raft3 raft_supervised simclr_steps"""
 
 
 def test_every_table_has_a_layout() -> None:
