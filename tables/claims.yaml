@@ -1,7 +1,7 @@
 # Statements of the papers about their tables, in our words. Each claim has a condition that its cells must fulfil.
 #
 # A cell is written as table:cell, such as 5b:byol, and the difference of two cells as "a - b". The condition of a claim
-# is one of above, below, within, falling, collapsed and not_collapsed.
+# is one of above, below, within, falling, collapsed, not_collapsed and diverged.
 # If a claim states a number, our result may differ from this number by half a percentage point, unless the claim gives
 # another limit.
 # `known_failure` says how the paper's own numbers contradict its text. docs/verdicts.md explains how claims are judged.
@@ -83,22 +83,22 @@ claims:
   - id: initialisation_beats_scratch
     text: With all labels, training from BYOL's weights is more accurate than training from random weights.
     source: Appendix C.1, Table 8
-    metric: finetune.top1
+    metric: "*.top1"
     above: {cells: ["8:byol"], than: "8:supervised"}
   - id: simclr_initialisation_does_not
     text: With all labels, training from SimCLR's weights is no more accurate than training from random weights.
     source: Appendix C.1, Table 8
-    metric: finetune.top1
+    metric: "*.top1"
     within: {cells: ["8:simclr_repro"], of: "8:supervised", points: 0.5}
   - id: matches_autoaugment
     text: With all labels, fine-tuning BYOL's encoder is as accurate as supervised training with AutoAugment.
     source: Appendix C.1, Table 8
-    metric: finetune.top1
+    metric: "*.top1"
     within: {cells: ["8:byol"], of: "8:autoaugment", points: 0.5}
   - id: below_maxup
     text: With all labels, fine-tuning BYOL's encoder is 1.2 points less accurate than supervised training with MaxUp.
     source: Appendix C.1, Table 8
-    metric: finetune.top1
+    metric: "*.top1"
     within: {cells: ["8:maxup - 8:byol"], of: 1.2, points: 0.5}
   - id: gap_to_supervised_closed
     text: BYOL's ResNet-50 (2x) and (4x) are within 0.4 points of the supervised encoders of the SimCLR paper.
@@ -507,6 +507,22 @@ claims:
     text: With weight decays from 1e-7 to 1e-6, BYOL's accuracy changes by at most half a point.
     source: Appendix F.1, Table 15(b) (the paper says "quite robust"; the limit is ours)
     within: {cells: ["15b:wd_1e-07", "15b:wd_5e-07"], of: "15b:wd_1e-06", points: 0.5}
+  - id: byol_diverges_without_weight_decay
+    text: BYOL diverges without weight decay.
+    source: Section 5 and Appendix F.1 (the paper does not define divergence; we require a loss that is not finite)
+    diverged: {cells: ["extras:byol_no_weight_decay"]}
+  - id: simclr_diverges_without_weight_decay
+    text: SimCLR diverges without weight decay.
+    source: Section 5 and Appendix F.1 (the paper does not define divergence; we require a loss that is not finite)
+    diverged: {cells: ["extras:simclr_no_weight_decay"]}
+  - id: batch_512_figure
+    text: With updates of 512 images, BYOL reaches 73.7 % after 1000 epochs.
+    source: Appendix H of the NeurIPS version
+    within: {cells: ["extras:batch_512"], of: 73.7, points: 0.5}
+  - id: group_norm_figure
+    text: With group norm and weight standardization instead of batch norm, BYOL reaches 73.9 % after 1000 epochs.
+    source: Richemond et al. 2020 (arXiv 2010.10241), abstract
+    within: {cells: ["extras:group_norm_1000ep"], of: 73.9, points: 0.5}
   - id: initial_scale_matters_little
     text: BYOL reaches more than 72 % whatever the scale of its initial weights.
     source: Section 5 and Appendix F.1
@@ -584,8 +600,11 @@ claims:
   - id: optimal_predictor_figure
     text: Without a target network, BYOL reaches 52.5 % if an optimal linear predictor is computed for each batch.
     source: Section 5
-    within: {cells: ["extras:optimal_linear_predictor"], of: 52.5, points: 0.5}
-    known_failure: the supplement of the NeurIPS version has 50.3, with projections of 16 dimensions
+    within: {cells: ["extras:optimal_linear_predictor_256"], of: 52.5, points: 0.5}
+  - id: optimal_predictor_figure_16
+    text: With an optimal linear predictor and projections of 16 dimensions, BYOL reaches 50.3 %.
+    source: Appendix J.2 of the NeurIPS version
+    within: {cells: ["extras:optimal_linear_predictor"], of: 50.3, points: 0.5}
 
   # --- RAFT (Shi et al. 2020): Tables 1 and 3, on CIFAR-10
   - id: raft_no_predictor_fails

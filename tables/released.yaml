@@ -25,6 +25,7 @@ settings:
   - {of: recipes/byol_r50_1000ep_batch512, field: optimizer.base_lr, paper: 0.4}
   - {of: recipes/byol_r50_1000ep_batch512, field: optimizer.weight_decay, paper: 1.5e-6}
   - {of: recipes/byol_r50_1000ep_batch512, field: objective.tau_base, paper: 0.9995}
+  - {of: recipes/byol_r50_300ep_optimal_predictor, field: model.projector}
   - {of: recipes/byol_r50_1000ep_places365, field: schedule.epochs, paper: 1000}
   - {of: recipes/byol_r50_1000ep_places365, field: optimizer.base_lr, paper: 0.2}
   - {of: recipes/byol_r50_1000ep_places365, field: optimizer.weight_decay, paper: 1.5e-6}

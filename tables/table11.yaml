@@ -15,7 +15,7 @@ rows:
   - {cells: "cpc_{group}", method: CPC, backbone: ResNet-161}
   - {cells: "simclr_repro_{group}", method: SimCLR (repro)}
   - {cells: "byol_{group}", method: BYOL}
-quoted: ["supervised_{group}", "relpos_{group}", "multi_task_{group}", "local_agg_{group}", "moco_{group}", "moco_ig1b_{group}", "cpc_{group}"]
+quoted: ["relpos_{group}", "multi_task_{group}", "local_agg_{group}", "moco_{group}", "moco_ig1b_{group}", "cpc_{group}"]
 paper:
   supervised_detection: {detection.ap50: {mean: 74.4}}
   supervised_segmentation: {segmentation.miou: {mean: 74.4}}
@@ -33,6 +33,8 @@ paper:
   byol_segmentation: {segmentation.miou: {mean: 76.3}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix D.7, Table 11
 notes:
+  - The paper quotes Supervised-IN from MoCo's paper, which has its own encoder and schedules. Our encoder is the
+    supervised ResNet-50 of Table 9, and is evaluated like BYOL's.
   - The results of RelPos and Multi-task are quoted from the Multi-task paper.
 doubts:
   - According to the paper's main text, the encoder is fine-tuned for detection; according to Appendix D.5, it is

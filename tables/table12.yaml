@@ -12,7 +12,7 @@ rows:
   - {cell: multi_task, method: Multi-task, backbone: ResNet-101}
   - {cell: simclr_repro, method: SimCLR (repro)}
   - {cell: byol, method: BYOL}
-quoted: [supervised, relpos, color, exemplar, mot_seg, multi_task]
+quoted: [relpos, color, exemplar, mot_seg, multi_task]
 paper:
   supervised:
     depth.pct_1.25: {mean: 81.1}
@@ -64,6 +64,8 @@ paper:
     depth.rel: {mean: 0.129}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix D.7, Table 12
 notes:
+  - The paper quotes Supervised-IN from Laina et al. 2016, who have their own encoder and schedule. Our encoder is the
+    supervised ResNet-50 of Table 9, and is evaluated like BYOL's.
   - The paper explains the mark for larger backbones only below Table 11. We assume that the mark has the same meaning
     in this table.
 doubts:

@@ -12,7 +12,7 @@ rows:
   - {cell: moco_v2, method: MoCo v2}
   - {cell: infomin, method: InfoMin Aug.}
   - {cell: byol, method: BYOL}
-quoted: [local_agg, pirl, cpc_v2, cmc, simclr, moco_v2, infomin]
+quoted: [local_agg, pirl, cpc_v2, cmc, moco_v2, infomin]
 paper:
   local_agg: {linear_imagenet.top1: {mean: 60.2}}
   pirl: {linear_imagenet.top1: {mean: 63.6}}
@@ -23,3 +23,6 @@ paper:
   infomin: {linear_imagenet.top1: {mean: 73.0}, linear_imagenet.top5: {mean: 91.1}}
   byol: {linear_imagenet.top1: {mean: 74.3}, linear_imagenet.top5: {mean: 91.6}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 1(a)
+notes:
+  - The paper quotes SimCLR's numbers from SimCLR's own paper. Our encoder is that of the rows "SimCLR (repro)" in other
+    tables, which has BYOL's augmentations, learning rate and weight decay, and is evaluated like BYOL's.

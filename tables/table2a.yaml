@@ -12,7 +12,7 @@ rows:
   - {cells: "pirl_{group}", method: PIRL}
   - {cells: "simclr_{group}", method: SimCLR}
   - {cells: "byol_{group}", method: BYOL}
-quoted: ["supervised_{group}", "instdisc_{group}", "pirl_{group}", "simclr_{group}"]
+quoted: ["instdisc_{group}", "pirl_{group}"]
 paper:
   supervised_1pct: {semi.top1: {mean: 25.4}, semi.top5: {mean: 48.4}}
   supervised_10pct: {semi.top1: {mean: 56.4}, semi.top5: {mean: 80.4}}
@@ -28,3 +28,8 @@ source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 2(a)
 notes:
   - The networks in this table are trained on SimCLR's fixed subsets of labelled images. For Figure 4, the paper's
     authors drew other subsets, so the results in that figure differ.
+  - The paper quotes the supervised numbers from Zhai et al. 2019. Our supervised networks start from random weights and
+    see only the same few labels. They are trained like the other rows, but with weight decay, and at the paper's scale
+    for 1000 epochs (1 %) or 200 epochs (10 %).
+  - The paper quotes SimCLR's numbers from SimCLR's own paper. Our encoder is that of the rows "SimCLR (repro)" in other
+    tables, which has BYOL's augmentations, learning rate and weight decay, and is evaluated like BYOL's.

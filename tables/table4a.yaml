@@ -10,7 +10,7 @@ rows:
   - {cells: "moco_{group}", method: MoCo}
   - {cells: "simclr_repro_{group}", method: SimCLR (repro)}
   - {cells: "byol_{group}", method: BYOL}
-quoted: ["supervised_{group}", "moco_{group}"]
+quoted: ["moco_{group}"]
 paper:
   supervised_detection: {detection.ap50: {mean: 74.4}}
   supervised_segmentation: {segmentation.miou: {mean: 74.4}}
@@ -21,6 +21,9 @@ paper:
   byol_detection: {detection.ap50: {mean: 77.5}}
   byol_segmentation: {segmentation.miou: {mean: 76.3}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 4(a)
+notes:
+  - The paper quotes Supervised-IN from MoCo's paper, which has its own encoder and schedules. Our encoder is the
+    supervised ResNet-50 of Table 9, and is evaluated like BYOL's.
 doubts:
   - According to the paper's main text, the encoder is fine-tuned for detection; according to Appendix D.5, it is
     frozen.

@@ -7,7 +7,6 @@ rows:
   - {cell: supervised, method: Supervised-IN}
   - {cell: simclr_repro, method: SimCLR (repro)}
   - {cell: byol, method: BYOL}
-quoted: [supervised]
 paper:
   supervised:
     depth.pct_1.25: {mean: 81.1}
@@ -28,6 +27,9 @@ paper:
     depth.rms: {mean: 0.541}
     depth.rel: {mean: 0.129}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 4(b)
+notes:
+  - The paper quotes Supervised-IN from Laina et al. 2016, who have their own encoder and schedule. Our encoder is the
+    supervised ResNet-50 of Table 9, and is evaluated like BYOL's.
 doubts:
   - According to the paper's text, BYOL is better than or on par with the other methods on every measure. However, the
     relative error is 0.129 for BYOL, and lower for Supervised-IN (0.127).

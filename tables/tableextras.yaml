@@ -1,6 +1,6 @@
 # The layout of the table of additional experiments, and the paper's numbers by cell and metric.
 table: extras
-caption: Experiments that the paper mentions only in its text (300 epochs, linear evaluation on ImageNet)
+caption: Experiments that the paper mentions only in its text (300 epochs unless stated, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
 columns: {label: Variant}
 bold: {best: false}
@@ -9,21 +9,33 @@ rows:
   - {cell: initial_scale_0.1, label: Initial weights times 0.1}
   - {cell: initial_scale_10.0, label: Initial weights times 10}
   - {cell: group_norm, label: Group norm and weight standardization}
-  - {cell: optimal_linear_predictor, label: "Optimal linear predictor, no moving average"}
+  - {cell: optimal_linear_predictor, label: "Optimal linear predictor, no moving average, 16 dimensions"}
+  - {cell: optimal_linear_predictor_256, label: "Optimal linear predictor, no moving average, 256 dimensions"}
+  - {cell: byol_no_weight_decay, label: BYOL without weight decay}
+  - {cell: simclr_no_weight_decay, label: SimCLR without weight decay}
   - {cell: supervised, label: Trained on labels}
   - {cell: random_encoder, label: Random encoder}
+  - {cell: byol_1000ep, label: "BYOL, 1000 epochs"}
+  - {cell: batch_512, label: "Updates of 512 images, 1000 epochs"}
+  - {cell: group_norm_1000ep, label: "Group norm and weight standardization, 1000 epochs"}
 paper:
   byol: {linear_imagenet.top1: {mean: 72.5}, linear_imagenet.top5: {mean: 90.8}}
   optimal_linear_predictor: {linear_imagenet.top1: {mean: 50.3}}
+  optimal_linear_predictor_256: {linear_imagenet.top1: {mean: 52.5}}
   random_encoder: {linear_imagenet.top1: {mean: 1.4}}
-source: Grill et al. 2020 (supplement of the NeurIPS version), Appendices G and J.2; means of three seeds
+  byol_1000ep: {linear_imagenet.top1: {mean: 74.3}, linear_imagenet.top5: {mean: 91.6}}
+  batch_512: {linear_imagenet.top1: {mean: 73.7}}
+  group_norm_1000ep: {linear_imagenet.top1: {mean: 73.9}}
+source: Grill et al. 2020 (NeurIPS version), Section 5 and Appendices G, H and J.2; means of three seeds at 300 epochs
 notes:
   - According to the paper, the accuracy stays above 72.0 if all initial weights are scaled, but the paper does not
     state the factors. We chose 0.1 and 10.
-  - A later paper by the same authors (arXiv 2010.10241) reports 73.9 with group norm, after 1000 epochs and with other
-    settings.
+  - The paper says that BYOL and SimCLR diverge without weight decay, and prints no number.
+  - The result with group norm is from a later paper by the same authors (arXiv 2010.10241). At 1000 epochs, we use a
+    base learning rate of 0.24, a weight decay of 3e-8 and a decay rate of 0.999; these values have not been checked
+    against that paper's text. At 300 epochs, all settings are BYOL's.
   - "For training on labels, the paper prints only the accuracy of the network's own classifier (Table 9: 76.4 and
     92.9). Our run reports this accuracy as pretrain.top1 and pretrain.top5."
 doubts:
   - The result for the optimal predictor is 50.3 in Appendix J.2 (projections with 16 dimensions), but 52.5 in Section
-    5, which gives no details.
+    5, which gives no details. For 52.5, we assume BYOL's usual 256 dimensions.

@@ -66,6 +66,8 @@ own:
     over_learning_rate: {value: false}
     steps: {value: 4000}
     batch: {value: 256}
+  byol_r50_300ep_optimal_predictor:   # least squares needs fewer dimensions than a batch has images, here 256
+    model.projector: {table: {4096: 4096, 256: 128}}
   raft_r18_300ep:
     optimizer.base_lr: {relative: 3.0e-4}
     schedule.update_batch: {value: 128}

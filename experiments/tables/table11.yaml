@@ -6,6 +6,8 @@ seeds: [0, 1, 2, 3, 4]
 seeds_of: evaluation
 evaluate: segmentation_voc
 cells:
+  - {id: supervised_detection, recipe: supervised_r50, evaluation: detection_voc, seeds: 1}
+  - {id: supervised_segmentation, recipe: supervised_r50}
   - {id: simclr_repro_detection, recipe: simclr_r50_1000ep, evaluation: detection_voc, seeds: 1}
   - {id: simclr_repro_segmentation, recipe: simclr_r50_1000ep}
   - {id: byol_detection, evaluation: detection_voc, seeds: 1}

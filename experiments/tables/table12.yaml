@@ -5,5 +5,6 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: depth_nyu
 cells:
+  - {id: supervised, recipe: supervised_r50}
   - {id: simclr_repro, recipe: simclr_r50_1000ep}
   - {id: byol}

@@ -1,4 +1,4 @@
-# Table 15b: the weight decay. The paper says that training diverges without weight decay, but prints no result.
+# Table 15b: the weight decay. The table `extras` has the runs without weight decay.
 table: "15b"
 question: Which weight decay is best at 300 epochs?
 recipe: byol_r50_300ep

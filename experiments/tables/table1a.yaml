@@ -5,4 +5,5 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
 cells:
+  - {id: simclr, recipe: simclr_r50_1000ep}
   - {id: byol, set: {}}

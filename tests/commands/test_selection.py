@@ -62,10 +62,16 @@ def test_tables_without_runs() -> None:
 @pytest.mark.parametrize(
     ("patterns", "left"),
     [
-        ([], {"2a": ["byol_1pct", "byol_10pct"], "8": ["simclr_repro", "byol"]}),
+        (
+            [],
+            {
+                "2a": [f"{method}_{part}" for method in ("supervised", "simclr", "byol") for part in ("1pct", "10pct")],
+                "8": ["supervised", "simclr_repro", "byol"],
+            },
+        ),
         (["byol"], {"8": ["byol"]}),
         (["byol_10*", "simclr_repro"], {"2a": ["byol_10pct"], "8": ["simclr_repro"]}),
-        (["*_1pct"], {"2a": ["byol_1pct"]}),
+        (["*_1pct"], {"2a": ["supervised_1pct", "simclr_1pct", "byol_1pct"]}),
     ],
 )
 def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[str, list[str]]) -> None:

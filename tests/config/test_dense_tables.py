@@ -88,14 +88,14 @@ def test_the_five_seeds_share_one_pretraining() -> None:
             assert [replicate.seed for replicate in replicates if replicate.cell == cell] == list(range(seeds))
         seeds_of = {one.seed for replicate in replicates for one in replicate.candidates}
         assert seeds_of == set(range(5)), "each seed must have its own candidates"
-    assert [len(expand_table("4a", "imagenet", seeds).replicates) for seeds in (1, 2)] == [4, 6]
+    assert [len(expand_table("4a", "imagenet", seeds).replicates) for seeds in (1, 2)] == [6, 9]
 
 
 def test_the_number_of_runs() -> None:
-    """Check how many runs of each kind Tables 4a and 4b need, for example 4 pretrainings and 50 segmentations."""
+    """Check how many runs of each kind Tables 4a and 4b need, for example 6 pretrainings and 75 segmentations."""
     runs = [*expand_table("4a", "imagenet").runs().values(), *expand_table("4b", "imagenet").runs().values()]
     counted = Counter(spec.kind for spec in runs)
-    assert counted == {"pretrain": 4, "segmentation": 50, "choice": 10, "detection": 2, "depth": 2}
+    assert counted == {"pretrain": 6, "segmentation": 75, "choice": 15, "detection": 3, "depth": 3}
 
 
 @pytest.mark.parametrize("profile", profile_names())

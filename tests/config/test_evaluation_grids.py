@@ -146,7 +146,7 @@ def test_a_dataset_without_class_labels_is_refused(
 
 def test_a_profile_adds_no_untrained_encoder_to_fine_tunings() -> None:
     """Check that a profile adds no untrained encoder to a table whose evaluations fine-tune the encoder."""
-    assert expand_table("8", "laptop").cells == ("simclr_repro", "byol")
+    assert expand_table("8", "laptop").cells == ("supervised", "simclr_repro", "byol")
 
 
 @pytest.mark.parametrize(

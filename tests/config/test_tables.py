@@ -24,7 +24,7 @@ from tests.support import GOLDEN_FOLDER
 
 # For each table of the papers: the number of rows, the number of values, their sum, and the sum of the values after ±.
 # The 13th row of Table 19 is left out, because it repeats the settings of the fourth row, with the result 70.1. In the
-# RAFT paper's Table 1, a row without numbers is left out.
+# RAFT paper's Table 1, a row without numbers is left out. The RAFT paper's row Rand-Baseline is two rows here.
 PAPER = {
     "5a": (5, 5, 229.8, 0.7),
     "7": (12, 24, 2056.2, 0),
@@ -39,8 +39,8 @@ PAPER = {
     "20": (4, 8, 631, 0.4),
     "21": (6, 6, 273.71, 1.8),
     "22": (25, 25, 669.6, 62.1),
-    "raft1": (13, 39, 685.654559, 10.53),
-    "raft3": (13, 39, 528.483514, 12.01),
+    "raft1": (14, 39, 685.654559, 10.53),
+    "raft3": (14, 39, 528.483514, 12.01),
 }
 
 BASELINES = {
@@ -119,6 +119,7 @@ KNOWN_TO_DIFFER = [
     {("3", "linear_byol_dtd"): 75.5, ("13", "byol_imagenet_dtd"): 76.5},
     {("5b", "pred_online_beta1"): 69.1, ("19", "pred_online_beta1"): 69.0},
     {("5b", "simclr"): 69.4, ("19", "simclr"): 69.4, ("simclr_steps", "section_5"): 69.2},
+    {("8", "supervised"): 76.5, ("9", "supervised_50x1"): 76.4},
     {("21", "lambda_2.0"): 62.8, ("22", "mu_1.0_lambda_2.0"): 60.8},
     {("21", "lambda_10.0"): 66.6, ("22", "mu_1.0_lambda_10.0"): 66.9},
 ]
@@ -369,7 +370,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
 
 
 def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) -> None:
-    """Check that Tables 1 and 3 of the RAFT paper share the runs of four rows, and the untrained encoder."""
+    """Check that Tables 1 and 3 of the RAFT paper share the runs of four rows, and the untrained networks."""
     one, three = _keys(paper_scale["raft1"]), _keys(paper_scale["raft3"])
     for cell, other in (
         ("rand_baseline", "rand_baseline"),
@@ -381,7 +382,8 @@ def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) ->
         assert one[cell] == three[other]
         metric = "linear_raft.top1"
         assert _layout("raft1").paper[cell][metric] == _layout("raft3").paper[other][metric]
-    assert len(set(one.values()) & set(three.values())) == 5
+    assert one["rand_baseline_lp"] == three["rand_baseline_lp"]
+    assert len(set(one.values()) & set(three.values())) == 6
 
 
 @pytest.mark.parametrize("profile", profile_names())

@@ -11,6 +11,7 @@ from harness.reporting.claims.comparisons import (
     IsAbove,
     IsBelow,
     IsCollapsed,
+    IsDiverged,
     IsFalling,
     IsNotCollapsed,
     IsWithin,
@@ -25,7 +26,7 @@ EACH_PLACEHOLDER = "{each}"
 class Claim:
     """A statement of a paper about its tables.
 
-    Exactly one of the fields `above` to `not_collapsed` is set; it contains the condition that the claim states.
+    Exactly one of the fields `above` to `diverged` is set; it contains the condition that the claim states.
 
     Attributes:
         metric: the metric that is compared. In the name of a metric, `*` stands for any text, as in `transfer.*`.
@@ -48,6 +49,7 @@ class Claim:
     falling: IsFalling | None = None
     collapsed: IsCollapsed | None = None
     not_collapsed: IsNotCollapsed | None = None
+    diverged: IsDiverged | None = None
 
     @property
     def comparisons(self) -> dict[str, Comparison]:

@@ -32,6 +32,9 @@ class TermReader:
             return self.number(cell) < self.number(below)
         return evidence.collapsed > 0
 
+    def diverged(self, cell: str) -> bool:
+        return self._cells[cell, self._metric].diverged > 0
+
 
 def cells_in_term(term: Term) -> list[str]:
     return [] if isinstance(term, float) else term.split(DIFFERENCE_SEPARATOR)
@@ -106,8 +109,18 @@ class IsNotCollapsed(IsCollapsed):
         return not any(results.collapsed(cell, self.below) for cell in self.cells)
 
 
-Comparison = IsAbove | IsBelow | IsWithin | IsFalling | IsCollapsed | IsNotCollapsed
-COMPARISON_FIELDS = ("above", "below", "within", "falling", "collapsed", "not_collapsed")
+@dataclass(frozen=True, kw_only=True)
+class IsDiverged:
+    """The claim that each of `cells` diverged."""
+
+    cells: tuple[str, ...]
+
+    def holds(self, results: TermReader) -> bool:
+        return all(results.diverged(cell) for cell in self.cells)
+
+
+Comparison = IsAbove | IsBelow | IsWithin | IsFalling | IsCollapsed | IsNotCollapsed | IsDiverged
+COMPARISON_FIELDS = ("above", "below", "within", "falling", "collapsed", "not_collapsed", "diverged")
 
 
 def comparison_terms(comparison: Comparison) -> list[Term]:

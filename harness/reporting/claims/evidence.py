@@ -24,6 +24,7 @@ class Evidence:
         runs: the metric and the keys of the cell's runs; equal for two cells that need the same runs.
         condition: the metric and all settings that affect the cell's runs; equal for two cells that differ only in
             settings without effect.
+        diverged: how many seeds diverged.
 
     """
 
@@ -33,6 +34,7 @@ class Evidence:
     at_paper_scale: bool = True
     runs: tuple[str, ...] = ()
     condition: tuple[object, ...] = ()
+    diverged: int = 0
 
     @property
     def quoted(self) -> bool:
@@ -68,6 +70,6 @@ def collect_evidence(tables: Iterable[Table]) -> dict[EvidenceKey, Evidence]:
                 at_paper_scale = number.at_paper_scale and not number.stand_in
                 runs, condition = (metric, *number.run_keys), (metric, *number.condition)
                 evidence[key] = Evidence(
-                    number.values, number.status, number.collapsed, at_paper_scale, runs, condition
+                    number.values, number.status, number.collapsed, at_paper_scale, runs, condition, number.diverged
                 )
     return evidence

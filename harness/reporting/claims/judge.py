@@ -14,6 +14,7 @@ from harness.reporting.claims.comparisons import (
     Comparison,
     IsAbove,
     IsCollapsed,
+    IsDiverged,
     IsFalling,
     IsWithin,
     Term,
@@ -126,8 +127,10 @@ def _undecidable_reason(claim: Claim, cells: Mapping[tuple[str, str], Evidence])
             return f"{cell} is {evidence.status}"
         if not evidence.values:
             return f"{cell} has no number"
-        if isinstance(claim.comparison, IsCollapsed) and 0 < (evidence.collapsed or 0) < len(evidence.values):
-            return f"{cell} collapsed in {evidence.collapsed} of {len(evidence.values)} seeds"
+        outcomes = ((IsCollapsed, "collapsed", evidence.collapsed or 0), (IsDiverged, "diverged", evidence.diverged))
+        for form, outcome, seeds in outcomes:
+            if isinstance(claim.comparison, form) and 0 < seeds < len(evidence.values):
+                return f"{cell} {outcome} in {seeds} of {len(evidence.values)} seeds"
     if all(evidence.at_paper_scale for evidence in cells.values()):
         return None
     if claim.needs_paper_scale:
@@ -160,8 +163,8 @@ def _compared_pairs(comparison: Comparison) -> Iterator[tuple[str, str]]:
             pairs = ((cell, comparison.than) for cell in comparison.cells)
         case IsWithin():
             pairs = ((cell, comparison.of) for cell in comparison.cells)
-        case IsCollapsed():
-            return  # a claim about collapse does not compare cells with each other
+        case IsCollapsed() | IsDiverged():
+            return  # a claim about collapse or divergence does not compare cells with each other
     for pair in pairs:
         match [cells_in_term(term) for term in pair]:
             case [[first], [second]]:

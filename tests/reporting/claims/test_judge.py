@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.expand import declared_cell_ids
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.table_file import table_ids
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
@@ -27,11 +27,19 @@ from harness.reporting.claims.evidence import Evidence, collect_evidence
 from harness.reporting.claims.judge import judge_claim
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
+from tests.support.generated_results import GeneratedResults
 
 TOP1 = "linear_imagenet.top1"
 CLAIMS = {claim.id: claim for claim in read_claims()}
-PRINTS_NO_NUMBER = {"initial_scale_matters_little"}  # for this claim, the paper says only "above 72 %"
+# for these claims, the paper says only "above 72 %" or "divergence"
+PRINTS_NO_NUMBER = {
+    "initial_scale_matters_little",
+    "byol_diverges_without_weight_decay",
+    "simclr_diverges_without_weight_decay",
+}
 
 
 def layout_of(table: str) -> TableLayout:
@@ -120,6 +128,23 @@ def test_collapse_is_judged_by_the_diagnostics() -> None:
     assert judge_claim(claim_of(IsCollapsed(cells=(B,), below=6.0)), evidence).state == "fails"
     partly = judge_claim(claim_of(IsCollapsed(cells=(A, C), below=6.0)), evidence)
     assert (partly.state, partly.reason) == ("undecided", "5b:c collapsed in 1 of 3 seeds")
+
+
+@pytest.mark.parametrize(
+    ("diverged", "state", "reason"),
+    [
+        (3, "holds", "3 of 3 seeds"),
+        (0, "fails", "0 of 3 seeds"),
+        (1, "undecided", "extras:byol_no_weight_decay diverged in 1 of 3 seeds"),
+    ],
+)
+def test_divergence_is_judged_by_the_state_of_the_runs(diverged: int, state: str, reason: str) -> None:
+    """Check that the claim about weight decay is judged at any scale, and holds only if every seed has diverged."""
+    expansion = expand_table("extras", "laptop", cell="byol_no_weight_decay")
+    results = GeneratedResults([expansion], lambda _cell, seed: "diverged" if seed < diverged else "done")
+    evidence = collect_evidence([build_table(LAYOUTS["extras"], expansion, collect_results(expansion, results))])
+    judgement = judge_claim(CLAIMS["byol_diverges_without_weight_decay"], evidence)
+    assert (judgement.state, judgement.reason) == (state, reason)
 
 
 @pytest.mark.parametrize(("least", "state"), [(None, "fails"), (3, "fails"), (2, "holds"), (1, "holds")])

@@ -35,7 +35,7 @@ def _when(*cells: str, seed: int | None = None, state: str = "pending") -> State
             _when("raft_np_-1.0"),
             "16 of 18 curves (missing: β = 1 [(b); (e)]); 16 of 18 points (missing: β = 1",
         ),
-        ("1", _when(), "Ours: 5 of 5 points."),  # points that are only quoted from the paper are not counted
+        ("1", _when(), "Ours: 6 of 6 points."),  # points that are only quoted from the paper are not counted
         ("6", _when("byol_152x3", "supervised_50x1"), "22 of 24 points (missing: BYOL [522], Supervised [24])."),
         ("4", _when("byol_10"), "Ours: 40 of 42 points (missing: BYOL [10])."),
         ("5", _when(), "Ours: 72 of 72 points."),

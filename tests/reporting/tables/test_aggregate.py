@@ -146,7 +146,7 @@ def test_every_printed_cell_has_a_number(example: Build) -> None:
         for cell, told in made.layout.paper.items():
             assert {metric: made.numbers[cell, metric].paper for metric in told} == told
     statuses = {cell: number.status for (cell, _), number in example("1a", "none").numbers.items()}
-    assert (statuses["simclr"], statuses["byol"]) == ("quoted", "pending")
+    assert (statuses["moco_v2"], statuses["byol"]) == ("quoted", "pending")
     six = example("6", "none").numbers["flip", "views.t"]
     assert (six.ours, six.delta, six.status, six.seeds_required) == (0.5, 0.0, "complete", 0)
 

@@ -78,8 +78,8 @@ def test_numbers_that_no_run_recorded(table: Build) -> None:
 def test_quoted_cells(example: Build) -> None:
     """Check that cells that only quote the paper's number have the status `quoted` and no number of ours."""
     rows = {(row["cell"], row["metric"]): row for row in _rows(example("1a", "none"))}
-    quoted, ours = rows["simclr", "linear_imagenet.top1"], rows["byol", "linear_imagenet.top1"]
-    assert (quoted["ours"], quoted["seeds"], quoted["paper"], quoted["status"]) == ("", "0", "69.3", "quoted")
+    quoted, ours = rows["moco_v2", "linear_imagenet.top1"], rows["byol", "linear_imagenet.top1"]
+    assert (quoted["ours"], quoted["seeds"], quoted["paper"], quoted["status"]) == ("", "0", "71.1", "quoted")
     assert (ours["ours"], ours["paper"], ours["status"]) == ("", "74.3", "pending")
 
 

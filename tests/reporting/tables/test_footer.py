@@ -29,7 +29,7 @@ def test_a_table_without_finished_cells(example: Build) -> None:
     """Check that one line summarises the state of many cells if all have the same state."""
     assert footer_lines(example("17", "none"))[-1] == "Pending, 0 of 3 seeds finished: every cell."
     assert footer_lines(example("3", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
-    assert footer_lines(example("1a", "none"))[-1] == "Pending, 0 of 1 seeds finished: BYOL."
+    assert footer_lines(example("1a", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
     assert footer_lines(example("13", "none"))[-1] == "Pending, 0 of 1 seeds finished: every cell."
     assert footer_lines(example("10", "none"))[-1] == "Data not prepared here: every cell."
     assert not [line for line in footer_lines(example("17", "complete")) if "finished" in line]
@@ -38,8 +38,8 @@ def test_a_table_without_finished_cells(example: Build) -> None:
 def test_the_state_of_a_single_metric(example: Build) -> None:
     """Check that if the metrics of a cell have different states, the text below the table lists each state."""
     lines = footer_lines(example("raft1", "partial"))
-    assert "Diverged, 3 of 3 seeds finished: BYOL-LP (Top-1); TanBYOL'-LP (Top-1)." in lines
-    assert "Diverged, 2 of 3 seeds finished: BYOL-LP (Align, Uniform); TanBYOL'-LP (Align, Uniform)." in lines
+    assert "Diverged, 3 of 3 seeds finished: RAFT (Top-1); TanBYOL-LP (Top-1)." in lines
+    assert "Diverged, 2 of 3 seeds finished: RAFT (Align, Uniform); TanBYOL-LP (Align, Uniform)." in lines
 
 
 def test_stand_in_data_is_mentioned(table: Build) -> None:
