@@ -14,10 +14,12 @@ from harness.commands.addresses import address_with_seed, resolve_cell, resolve_
 from harness.commands.output import print_warning
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
-from harness.commands.search import declare_search, run_search
+from harness.commands.search import draft_search, run_search
 from harness.commands.selection import expand_tables, parse_table_names
-from harness.commands.sweep_declaration import compose_sweep, save_sweep
+from harness.commands.sweep import plan_and_save
+from harness.commands.sweep_declaration import compose_sweep, draft_sweep
 from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.sweep_file import best_sweep_name
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
@@ -60,7 +62,8 @@ def sweep(
 ) -> pd.DataFrame:
     """Train and evaluate a recipe with every combination of values in `grid`, and return the results.
 
-    If you call this function again, it executes only the runs that are missing. Raises ConfigError if a run fails.
+    If you call this function again, it executes only the runs that are missing. With other values, it extends the
+    sweep or starts a new one, whose name is in the column `table`. Raises ConfigError if a run fails.
 
     Args:
         recipe: the name of a recipe, such as `byol_r50_300ep`.
@@ -71,7 +74,7 @@ def sweep(
 
     """
     fields = {"recipe": recipe, "grid": grid or {}, **options}
-    sweep_name = save_sweep(*compose_sweep(_to_builtins(fields), name), profile)
+    sweep_name = plan_and_save(draft_sweep(*compose_sweep(_to_builtins(fields), name)), profile)
     if run([sweep_name], profile, None, ()):
         remedy = f"call this function again, or read the others with harness.results({sweep_name!r}, {profile=})"
         raise ConfigError(f"a run of sweep '{sweep_name}' has failed or lacks its data", remedy)
@@ -104,12 +107,13 @@ def search(
     search_keys = ("budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "seeds")
     search_options: dict[str, Any] = {key: options.pop(key) for key in search_keys if key in options}
     search_fields = {"over": _to_builtins(over), "trials": trials, **search_options}
-    search_name = declare_search({"recipe": recipe, "search": search_fields, **_to_builtins(options)}, name, profile)
+    draft = draft_search({"recipe": recipe, "search": search_fields, **_to_builtins(options)}, name, profile)
+    search_name = plan_and_save(draft, profile)
     if run_search(search_name, profile):
         raise ConfigError(
             f"a run of search '{search_name}' has failed", "call this function again to continue the search"
         )
-    return results(f"{search_name}-best", profile=profile)
+    return results(best_sweep_name(search_name), profile=profile)
 
 
 def _to_builtins(value: Any) -> Any:

@@ -184,6 +184,14 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str], home: Path, mon
     assert found["linear_imagenet.valid.top1"].count() == 3
 
 
+def test_a_sweep_with_other_values(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a notebook's cell can be edited and run again, and always returns the results of its own values."""
+    monkeypatch.setattr("harness.api.run", lambda names, profile, *_: finish_runs(home, names, profile))
+    for values, table in (([0.5], "mine"), ([0.5, 0.75], "mine"), ([0.25], "mine-2")):
+        found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}, name="mine")
+        assert (list(found["objective.tau_base"].dropna()), set(found["table"])) == (values, {table})
+
+
 def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a script cannot mistake a sweep with failed runs for a complete one."""
     monkeypatch.setattr("harness.api.run", lambda *_: 1)

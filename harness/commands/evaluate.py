@@ -9,11 +9,13 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands.arguments import add_profile, positive_int
-from harness.commands.import_ import import_encoder
+from harness.commands.import_ import describe_encoder, import_encoder
 from harness.commands.sweep import plan_or_run, run_sweep
-from harness.commands.sweep_declaration import compose_sweep, save_sweep
+from harness.commands.sweep_declaration import compose_sweep, draft_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_sweep_options
 from harness.config.experiment_files import experiment_file_names
+from harness.config.yaml_document import read_yaml
+from harness.core.errors import ConfigError
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -34,14 +36,16 @@ def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
     options = SweepOptions(what=None, test="all", **arguments)
     # without values of the user, the evaluation is the paper's, and the table says what the profile has changed
     options = replace(options, paper_scale=not (options.grid or options.set or options.data))
-    fields = {**options.declaration(), "encoders": [*dict.fromkeys(map(_import_if_file, encoders))]}
-    return plan_or_run(save_sweep(*compose_sweep(fields, options.name), options.profile), options, run_sweep)
-
-
-def _import_if_file(encoder: str) -> str:
-    """Return the name of an encoder, after importing it if it is given as a file."""
-    file = Path(encoder)
-    if encoder in experiment_file_names("imported") or not file.is_file():
-        return encoder
-    import_encoder(file, file.stem)
-    return file.stem
+    imported = experiment_file_names("imported")
+    files = {encoder: Path(encoder) for encoder in encoders if encoder not in imported and Path(encoder).is_file()}
+    if len({file.stem for file in files.values()}) < len({file.resolve() for file in files.values()}):
+        raise ConfigError("ENCODER: two files have the same name", "give each its own with `harness import FILE --as`")
+    unimported = {}
+    for file in files.values():
+        if options.plan:
+            unimported[file.stem] = read_yaml(file, describe_encoder(file, file.stem))
+        else:
+            import_encoder(file, file.stem)
+    names = dict.fromkeys(files[encoder].stem if encoder in files else encoder for encoder in encoders)
+    declared, document = compose_sweep({**options.declaration(), "encoders": [*names]}, options.name)
+    return plan_or_run(draft_sweep(declared, replace(document, unimported=unimported)), options, run_sweep)

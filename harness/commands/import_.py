@@ -19,14 +19,28 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def import_encoder(file: Path, name: str) -> int:
     """Store an encoder from another project as a finished run."""
+    _read_with_memory_limit(file, name, store=True)
+    return 0
+
+
+def describe_encoder(file: Path, name: str) -> str:
+    """Return the description that an import would write to experiments/imported, without writing anything."""
+    return _read_with_memory_limit(file, name, store=False)
+
+
+def _read_with_memory_limit(file: Path, name: str, store: bool) -> str:
     # import the module before memory is limited, so that torch's own memory does not count towards the limit
     module = "harness.interop.importing"
     return run_with_memory_limit(
-        _import_encoder, file, name, limit_bytes=memory_limit_for(file), files=file, preload=module
+        _read_encoder, file, name, store, limit_bytes=memory_limit_for(file), files=file, preload=module
     )
 
 
-def _import_encoder(file: Path, name: str) -> int:
+def _read_encoder(file: Path, name: str, store: bool) -> str:
+    """Store the encoder in a file, or else return its description."""
     from harness.interop import importing  # noqa: PLC0415  # imports torch
 
-    return importing.import_encoder(file, name, read_site().runs, current_commit(), print_line)
+    if not store:
+        return importing.describe_encoder(file, name)
+    importing.import_encoder(file, name, read_site().runs, current_commit(), print_line)
+    return ""

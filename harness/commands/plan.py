@@ -23,7 +23,7 @@ from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
 from harness.planning.progress import run_title
 from harness.planning.site import Site, read_site
-from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, wall_hours
+from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
 from harness.planning.workers import check_no_bfloat16, choose_worker_counts, fewest_gpus, runs_needing_recomputation
 from harness.specs.costs import WorkloadShape
 
@@ -42,12 +42,15 @@ class PlanOptions:
     budget_gpu_hours: float | None = None
     runs: bool = False
     json: bool = False
+    draft: ExpandedTable | None = None  # a sweep that need not be saved, which is planned instead of `names`
 
     def expansions(self) -> list[ExpandedTable]:
         """Return the runs and cells of each requested table. A table that is named twice is included once.
 
         Raises ConfigError if no runs are declared for the requested tables.
         """
+        if self.draft is not None:
+            return [self.draft]
         expansions = filter_cells(expand_tables(parse_table_names(self.names), self.profile, self.seeds), self.cell)
         if not expansions:
             raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")
@@ -295,7 +298,7 @@ def _wall_line(estimate: _Estimate, cluster: GpuAllocation) -> str:
     )
     return (
         f"{cluster.gpus} x {estimate.plan.speeds.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
-        f"{pluralize(len(todo), 'run')}; device utilisation {_utilisation(todo, wall, cluster):.0%}{saving}"
+        f"{pluralize(len(todo), 'run')}; device utilisation {utilisation(todo, wall, cluster):.0%}{saving}"
     )
 
 
@@ -305,10 +308,6 @@ def _disk_line(estimate: _Estimate) -> str:
     where = f"on {cluster.gpus} x {estimate.plan.speeds.machine.device}" if cluster else "with one run at a time"
     kept, peak = kept_disk_bytes(estimate.todo) / 1e9, peak_disk_bytes(estimate.todo, cluster or SINGLE_DEVICE) / 1e9
     return f"disk for {pluralize(len(estimate.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
-
-
-def _utilisation(todo: Sequence[PlannedRun], wall: float, cluster: GpuAllocation) -> float:
-    return total_device_hours(todo) / (wall * cluster.gpus) if wall else 0.0
 
 
 def _declared_line(expansions: Sequence[ExpandedTable]) -> str:
@@ -428,7 +427,7 @@ def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[st
         "gpus_of_runs": {run.key: cluster.device_count(run) for run in todo},
         "runs": len(todo),
         "wall_hours": wall,
-        "busy_fraction": _utilisation(todo, wall, cluster),
+        "busy_fraction": utilisation(todo, wall, cluster),
     }
 
 

@@ -14,24 +14,30 @@ from harness.commands.rendering import build_tables, read_layouts
 from harness.commands.results import read_results_without_sync
 from harness.commands.selection import expand_tables, parse_table_names
 from harness.commands.sweep import list_sweeps, plan_or_run, run_sweep
-from harness.commands.sweep_declaration import compose_sweep, save_sweep
+from harness.commands.sweep_declaration import (
+    SEARCH_LENGTH_SETTINGS,
+    SweepDraft,
+    compose_sweep,
+    draft_sweep,
+    open_sweep,
+    save_sweep,
+)
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options, parse_setting_values
 from harness.config.cells import UNTRAINED_CELL
-from harness.config.expand import expand_table, expand_table_file
+from harness.config.expand import expand_table_file
 from harness.config.expanded_table import ExpandedTable
 from harness.config.search_space import SearchConfig
-from harness.config.search_state import read_elapsed_hours, read_stopped_trainings, stopped_trainings_path
+from harness.config.search_state import read_elapsed_hours
 from harness.config.sweep_file import (
     SweepDocument,
     SweepFile,
-    method_files,
+    best_sweep_name,
     read_sweep,
     sweep_file_path,
     sweep_names,
     write_sweep,
 )
 from harness.config.sweep_table import sweep_combinations, sweep_to_table, varied_settings
-from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
@@ -101,7 +107,7 @@ def search(
     """Begin a search or continue an existing one; return 1 if a run failed.
 
     A search is a sweep whose combinations are chosen by an algorithm, so all commands for sweeps also work for
-    searches. The best combination becomes a sweep of its own, which has the name of the search with `-best` at the end.
+    searches. The best combination becomes a sweep of its own, whose name is that of the search followed by `-best`.
     """
     options = SweepOptions(**of_sweep)
     if options.what is None:
@@ -115,12 +121,10 @@ def search(
     fields |= {"budget_hours": budget_hours, "metric": metric}
     fields = {name: value for name, value in fields.items() if value}
     if options.what in sweep_names():
-        name = _update_search(options, fields)
+        draft = _with_missing_trials(_change_length(options, fields), options.profile)
     else:
-        name = declare_search(
-            {**options.declaration(), "search": {"over": {}, **fields}}, options.name, options.profile
-        )
-    return plan_or_run(name, options, run_search)
+        draft = draft_search({**options.declaration(), "search": {"over": {}, **fields}}, options.name, options.profile)
+    return plan_or_run(draft, options, run_search)
 
 
 def run_search(name: str, profile: str) -> int:
@@ -128,46 +132,44 @@ def run_search(name: str, profile: str) -> int:
     while True:
         if run_sweep(name, profile):
             return 1
-        if not _add_trials(name, profile):
+        draft = open_sweep(name)
+        longer = _with_next_trials(draft, profile)
+        if longer.declared == draft.declared:
             return _test_best(name, profile)
+        save_sweep(longer, profile)
 
 
-def declare_search(fields: Mapping[str, Any], name: str | None, profile: str) -> str:
-    """Declare a search with its first combinations, and return its name; if it exists already, it is continued."""
-    declared, document = compose_sweep(fields, name)
-    asked = _search_settings(declared)
-    path = sweep_file_path(declared.sweep)
-    if path.exists():
-        known = read_sweep(path)[0]
-        # the combinations of a search by Optuna depend on earlier results
-        declared = replace(declared, paired=known.paired if known.search == asked else {})
-    if not declared.paired:
-        declared = replace(declared, paired=_values_by_setting(_next_trials(declared, document, [], profile)))
-    _check_metric_is_reported(declared, document, profile)
-    return save_sweep(declared, document, profile)
+def draft_search(fields: Mapping[str, Any], name: str | None, profile: str) -> SweepDraft:
+    """Return a new search with its first combinations, or the saved one that the declaration continues or extends."""
+    draft = _with_missing_trials(draft_sweep(*compose_sweep(fields, name)), profile)
+    _check_metric_is_reported(draft.declared, draft.document, profile)
+    return draft
 
 
-def _update_search(options: SweepOptions, fields: Mapping[str, Any]) -> str:
-    """Return the name of an existing search, after changing its number of trials, budget or seeds if requested."""
+def _change_length(options: SweepOptions, fields: Mapping[str, Any]) -> SweepDraft:
+    """Return a saved search, with another number of trials, budget or seeds if requested."""
     name = str(options.what)
-    declared, document = read_sweep(sweep_file_path(name))
-    if declared.search is None:
+    draft = open_sweep(name)
+    if draft.declared.search is None:
         raise ConfigError(f"'{name}' is a sweep, whose values are listed; `harness sweep {name}` continues it")
-    if (set(fields) - {"trials", "budget_gpu_hours", "budget_hours", "seeds"}) or len(options.declaration()) > 1:
+    if set(fields).difference(SEARCH_LENGTH_SETTINGS) or len(options.declaration()) > 1:
         changeable = "--trials, --budget-gpu-hours, --budget-hours and --seeds"
         raise ConfigError(f"search '{name}' exists, and only {changeable} can be changed; name a recipe instead")
     budget = {"budget_gpu_hours": None} if "trials" in fields else {}  # a number of trials replaces a budget
-    changed = replace(declared, search=replace(declared.search, **{**budget, **fields}))
-    if changed != declared:
-        write_sweep(changed, method_files(declared, document))
-    if "budget_hours" in fields:  # the trainings for which there was no time get another chance
-        begun = {key: updates for key, updates in read_stopped_trainings(name, options.profile).items() if updates}
-        write_json(stopped_trainings_path(name, options.profile), begun)
-    # new combinations depend on the results of all earlier ones, so an interrupted search finishes those first
-    plan = plan_runs([expand_table(name, options.profile)], options.profile, read_site(), measured=False)
-    if not any(run.spec.is_pretraining for run in plan.missing):
-        _add_trials(name, options.profile)
-    return name
+    changed = replace(draft.declared.search, **{**budget, **fields})
+    return replace(draft, declared=replace(draft.declared, search=changed))
+
+
+def _with_missing_trials(draft: SweepDraft, profile: str) -> SweepDraft:
+    """Return a search with the combinations with which it begins or goes on.
+
+    New combinations depend on the results of all earlier ones, so an interrupted search finishes those first.
+    """
+    if draft.declared.paired:
+        plan = plan_runs([draft.expand(profile)], profile, read_site(), measured=False)
+        if any(run.spec.is_pretraining for run in plan.missing):
+            return draft
+    return _with_next_trials(draft, profile)
 
 
 def _search_settings(declared: SweepFile) -> SearchConfig:
@@ -192,39 +194,27 @@ def _values_by_setting(tried: Sequence[Mapping[str, Any]]) -> dict[str, list[Any
     return {setting: [combination[setting] for combination in tried] for setting in tried[0]}
 
 
-def _add_trials(name: str, profile: str) -> bool:
-    """Add the combinations that a search tries next, which may depend on the results; return False if it has ended."""
-    declared, document = read_sweep(sweep_file_path(name))
-    tried, runs = list(sweep_combinations(declared, document)), read_site().runs
-    keys = [
-        replicate.subject_key
-        for replicate in expand_table(name, profile).replicates
-        if replicate.cell != UNTRAINED_CELL
-    ]
-    scores = [read_accuracies(runs, key, _search_settings(declared)) for key in keys]
-    scored = list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
-    if new := _next_trials(declared, document, scored, profile):
-        longer = replace(declared, paired=_values_by_setting([*tried, *new]))
-        write_sweep(longer, method_files(declared, document))
-    return bool(new)
+def _with_next_trials(draft: SweepDraft, profile: str) -> SweepDraft:
+    """Add the combinations that a search tries next; none if it has made all its trials, or spent its budget."""
+    declared, search = draft.declared, _search_settings(draft.declared)
+    scored = _read_scores(draft, profile) if declared.paired else []
+    if scored and search.is_over(read_elapsed_hours(declared.sweep, profile)):
+        return draft
+    count = _affordable_trials(draft, scored, profile) if search.budget_gpu_hours else search.trials - len(scored)
+    combinations = [*(values for values, _ in scored), *next_combinations(search, scored, count)]
+    return replace(draft, declared=replace(declared, paired=_values_by_setting(combinations)))
 
 
-def _next_trials(
-    declared: SweepFile, document: SweepDocument, tried: Sequence[ScoredCombination], profile: str
-) -> list[dict[str, Any]]:
-    """Return the combinations that a search tries next; none if it has made all its trials, or spent its budget."""
-    search = _search_settings(declared)
-    if search.is_over(read_elapsed_hours(declared.sweep, profile)):
-        return []
-    count = search.trials - len(tried)
-    if search.budget_gpu_hours:
-        count = _affordable_trials(declared, document, tried, profile)
-    return next_combinations(search, tried, count)
+def _read_scores(draft: SweepDraft, profile: str) -> list[ScoredCombination]:
+    """Return the combinations that a search has tried, each with the last accuracy of its training."""
+    runs, search = read_site().runs, _search_settings(draft.declared)
+    keys = [replicate.subject_key for replicate in draft.expand(profile).replicates if replicate.cell != UNTRAINED_CELL]
+    scores = [read_accuracies(runs, key, search) for key in keys]
+    tried = sweep_combinations(draft.declared, draft.document)
+    return list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
 
 
-def _affordable_trials(
-    declared: SweepFile, document: SweepDocument, tried: Sequence[ScoredCombination], profile: str
-) -> int:
+def _affordable_trials(draft: SweepDraft, tried: Sequence[ScoredCombination], profile: str) -> int:
     """Return how many further combinations the budget of a search pays for.
 
     Every new combination is expected to be trained to its end. If some are stopped early, the rest of their cost pays
@@ -232,14 +222,14 @@ def _affordable_trials(
 
     Raises ConfigError if the budget does not pay for a single training.
     """
-    search = _search_settings(declared)
+    search = _search_settings(draft.declared)
     assert search.budget_gpu_hours, "the caller has a search with a budget"
     some = next_combinations(search, tried, OPTUNA_PROPOSALS_PER_ROUND)
     if not some:
         return 0
-    draft = replace(declared, paired=_values_by_setting(some))
-    each = _gpu_hours(expand_table_file(*sweep_to_table(draft, document), profile), profile) / len(some)
-    spent = _gpu_hours(expand_table(declared.sweep, profile), profile) if tried else 0.0
+    sample = replace(draft.declared, paired=_values_by_setting(some))
+    each = _gpu_hours(expand_table_file(*sweep_to_table(sample, draft.document), profile), profile) / len(some)
+    spent = _gpu_hours(draft.expand(profile), profile) if tried else 0.0
     count = int((search.budget_gpu_hours - spent) / each)
     if not (count or tried):
         problem = f"a budget of {search.budget_gpu_hours:g} hours does not pay for one training"
@@ -265,14 +255,15 @@ def _test_best(name: str, profile: str) -> int:
     search, titles = _search_settings(declared), varied_settings(declared)
     best = replace(
         declared,
-        sweep=f"{name}-best",
+        sweep=best_sweep_name(name),
+        best_of=name,
         paired=_values_by_setting([values]),
         search=None,
         seeds=search.seeds,
         first_seed=declared.first_seed + declared.seeds,
         test="all",
     )
-    write_sweep(best, method_files(declared, document))
+    write_sweep(best, document)
     print_line("")
     best_values = ", ".join(f"{titles[setting]} {value}" for setting, value in values.items())
     seeds = pluralize(search.seeds, "other seed")

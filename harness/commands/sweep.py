@@ -11,10 +11,10 @@ from harness.commands.arguments import add_profile, comma_separated, positive_in
 from harness.commands.output import print_line, print_table, text_table
 from harness.commands.plan import PlanOptions, plan, print_cost_summary
 from harness.commands.run import run
-from harness.commands.sweep_declaration import check_sweep, compose_sweep, save_sweep
+from harness.commands.sweep_declaration import SweepDraft, compose_sweep, draft_sweep, open_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cell_ids
-from harness.config.sweep_file import SWEEP_OPTIONS, read_sweep, sweep_file_path, sweep_names
+from harness.config.sweep_file import SWEEP_OPTIONS, read_sweep, rename_methods, sweep_file_path, sweep_names
 from harness.config.sweep_table import varied_settings
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
@@ -63,19 +63,37 @@ def sweep(**arguments: Any) -> int:
     options = SweepOptions(**arguments)
     if options.what is None:
         return list_sweeps()
-    name = _declare_from_options(options)
-    return 0 if name is None else plan_or_run(name, options, run_sweep)
+    known = options.what in sweep_names()
+    fields = options.declaration()
+    if known or options.what.endswith((".yaml", ".yml")):
+        if extra := ", ".join(SWEEP_OPTIONS[key] for key in fields if key != "recipe"):
+            raise ConfigError(f"{options.what} already says what to compare; leave out {extra}, or name a recipe")
+        declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
+    else:
+        declared, document = compose_sweep(fields, options.name)
+    if options.write is not None:
+        return _write_declaration(SweepDraft(declared, document, None), options.write, options)
+    return plan_or_run(open_sweep(options.what) if known else draft_sweep(declared, document), options, run_sweep)
 
 
-def plan_or_run(name: str, options: SweepOptions, finish: Callable[[str, str], int]) -> int:
-    """Print what the missing runs of a sweep cost, and call `finish(name, profile)`, which executes them.
+def plan_or_run(draft: SweepDraft, options: SweepOptions, finish: Callable[[str, str], int]) -> int:
+    """Plan and save a sweep, and call `finish(name, profile)`, which executes its missing runs.
 
-    With `options.plan`, only print the runs.
+    With `options.plan`, only print the runs, and write nothing.
     """
     if options.plan:
-        return plan(names=[name], profile=options.profile)
-    print_cost_summary(PlanOptions(names=[name], profile=options.profile))
-    return finish(name, options.profile)
+        plan(names=[], profile=options.profile, draft=draft.expand(options.profile))
+        print_line(f"nothing was written; without --plan, {draft.describe()}")
+        return 0
+    return finish(plan_and_save(draft, options.profile), options.profile)
+
+
+def plan_and_save(draft: SweepDraft, profile: str) -> str:
+    """Print what the missing runs of a sweep cost, and return its name; it is saved only if it could be planned."""
+    print_cost_summary(PlanOptions(names=[], profile=profile, draft=draft.expand(profile)))
+    print_line(draft.describe())
+    save_sweep(draft, profile)
+    return draft.declared.sweep
 
 
 def run_sweep(name: str, profile: str) -> int:
@@ -106,25 +124,13 @@ def list_sweeps() -> int:
     return 0
 
 
-def _declare_from_options(options: SweepOptions) -> str | None:
-    """Return the name of the sweep that the user has described, after writing its declaration.
-
-    Return None if the user only wanted a file with the declaration.
-    """
-    assert options.what is not None, "the caller handles commands without arguments"
-    fields = options.declaration()
-    known = options.what in sweep_names()
-    if known or options.what.endswith((".yaml", ".yml")):
-        if extra := ", ".join(SWEEP_OPTIONS[key] for key in fields if key != "recipe"):
-            raise ConfigError(f"{options.what} already says what to compare; leave out {extra}, or name a recipe")
-        declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
-    else:
-        declared, document = compose_sweep(fields, options.name)
-    if options.write is None:
-        return save_sweep(declared, document, options.profile)
-    check_sweep(declared, document, options.profile)
-    write_user_file(options.write, declared.to_yaml().encode(), "name another file with --write")
-    print_line(
-        f"written: {display_path(options.write)}; `harness sweep {display_path(options.write)}` starts this sweep"
-    )
-    return None
+def _write_declaration(draft: SweepDraft, path: Path, options: SweepOptions) -> int:
+    """Check a sweep, and write it to a file that the user can edit and start."""
+    if options.plan:
+        raise ConfigError("--plan writes nothing", "leave out --plan or --write")
+    draft.expand(options.profile)
+    # the file may lie in any folder
+    declared = rename_methods(draft.declared, draft.document, lambda method: str(method.absolute()))
+    write_user_file(path, declared.to_yaml().encode(), "name another file with --write")
+    print_line(f"written: {display_path(path)}; `harness sweep {display_path(path)}` starts this sweep")
+    return 0

@@ -78,7 +78,9 @@ def add_sweep_options(parser: ArgumentParser) -> None:
     parser.add_argument("--data", metavar="DATASET", help="use this dataset for training and evaluation")
     parser.add_argument("--evaluate", metavar="NAME", help="the evaluation (default: linear_imagenet)")
     parser.add_argument("--name", help="default: made from the other arguments")
-    parser.add_argument("--plan", action="store_true", help="show the runs and their cost, and start nothing")
+    parser.add_argument(
+        "--plan", action="store_true", help="show the runs and their cost, and neither start nor write anything"
+    )
 
 
 def _setting_and_values(text: str) -> tuple[str, str]:

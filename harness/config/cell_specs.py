@@ -12,6 +12,7 @@ from harness.config.expanded_table import ReplacedSetting
 from harness.config.experiment_files import read_experiment_file
 from harness.config.layered_config import LayeredConfig
 from harness.config.profile import ProfileFile, SettingConversion, apply_profile
+from harness.config.sweep_file import read_imported_file
 from harness.config.table_file import EVALUATION_PREFIX, TableFile
 from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
 from harness.config.yaml_document import YamlDocument
@@ -133,7 +134,7 @@ def _replaced_settings(
 def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> CellEncoder:
     """Return the imported encoder that a file in experiments/imported describes."""
     assert cell.imported is not None, "the cell has no imported encoder"
-    document = read_experiment_file("imported", cell.imported, cell.recipe_where)
+    document = read_imported_file(cell.imported, context.document, cell.recipe_where)
     config = LayeredConfig(document, drop=("source", "pretraining_size"))
     config.add("kind", "imported")
     spec = config.build(ImportedEncoderSpec, lambda _spec: None)

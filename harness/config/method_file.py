@@ -58,25 +58,33 @@ class _MethodFileError(ValueError):
         self.line = getattr(node, "lineno", 1)
 
 
+def read_method_source(path: Path, display_name: str) -> bytes:
+    """Return the content of a method's file; raise ConfigError, with `display_name`, if it is missing or too large."""
+    try:
+        return read_bounded(path, MAX_METHOD_BYTES)
+    except OSError as error:
+        raise ConfigError(f"{display_name}: cannot be read ({error.strerror})") from None
+    except ValueError as error:
+        raise ConfigError(f"{display_name}: {error}") from None
+
+
 def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     """Return the settings of a pretraining that follow from a method's file, by dotted name.
 
     `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """
+    source = read_method_source(path, display_name)
     try:
-        source = read_bounded(path, MAX_METHOD_BYTES)
         tree = ast.parse(source)
         function, declared = _find_method(tree)
         _check_imports(tree, function, declared)
         settings = dict(_read_parameters(function, declared))
         _check_ranges(function, declared, settings)
-    except OSError as error:
-        raise ConfigError(f"{display_name}: cannot be read ({error.strerror})") from None
     except _MethodFileError as error:
         raise ConfigError(f"{display_name}:{error.line}: {error}") from None
     except SyntaxError as error:
         raise ConfigError(f"{display_name}:{error.lineno or 1}: is not valid Python: {error.msg}") from None
-    except (ValueError, RecursionError) as error:  # the file is too large, is not text, or nests too deeply
+    except (ValueError, RecursionError) as error:  # the file is not text, or nests too deeply
         raise ConfigError(f"{display_name}: {error}") from None
     sha256 = hashlib.sha256(source).hexdigest()
     METHOD_SOURCES[sha256] = source

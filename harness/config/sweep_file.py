@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import hashlib
+import itertools
 import re
-from collections.abc import Iterable
-from dataclasses import asdict, dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
 import yaml
 
+from harness.config.experiment_files import read_experiment_file
+from harness.config.method_file import read_method_source
 from harness.config.search_space import SearchConfig
 from harness.config.site_settings import experiments_folder
 from harness.config.table_file import table_ids
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.atomic_write import write_user_file
+from harness.core.paths import display_path
 
 SWEEP_FILE_NAME = "sweep.yaml"  # the name of the file that declares a sweep, in the sweep's own folder
 # the command-line option that corresponds to each key of a declaration
@@ -35,6 +40,7 @@ SWEEP_OPTIONS = {
     "test": "--test",
 }
 _NAME = re.compile(r"(?!table|figure)[A-Za-z0-9][A-Za-z0-9_.+-]{0,99}")
+_STEM_LENGTH = 90  # a name is cut to this length before it gets an ending, so that the result is still a valid name
 _SECTION = re.compile(r"^(?:cells\[\d+\]\.)?(?:grid|set)\.")
 _RECIPE_OF_CELL = re.compile(r"cells\[\d+\]\.recipe")
 
@@ -60,6 +66,7 @@ class SweepFile:
             profile, as in the paper's tables (`paper`).
         test: whether the report shows the test result of only the best cell (`chosen`), or of every cell (`all`).
         search: how the values in `paired` were chosen, if `harness search` has chosen them.
+        best_of: the search whose best combination this sweep tests; only that search may replace this sweep.
 
     """
 
@@ -78,6 +85,7 @@ class SweepFile:
     values: Literal["profile", "paper"] = "profile"
     test: Literal["chosen", "all"] = "chosen"
     search: SearchConfig | None = None
+    best_of: str | None = None
 
     def to_yaml(self) -> str:
         """Return the content of the YAML file that declares this sweep; settings with default values are left out."""
@@ -90,10 +98,14 @@ class SweepFile:
 class SweepDocument(YamlDocument):
     """The document of a sweep, which also finds the lines that set the values of the sweep's cells.
 
-    With `from_command_line`, error messages name an option instead of a line.
+    Attributes:
+        from_command_line: whether error messages name an option instead of a line.
+        unimported: the descriptions of encoders that are only planned, and therefore not in experiments/imported.
+
     """
 
     from_command_line: bool = False
+    unimported: Mapping[str, YamlDocument] = field(default_factory=dict)
 
     def where(self, key: str) -> str:
         setting = _SECTION.sub("", key)
@@ -123,6 +135,31 @@ def sweep_file_path(name: str) -> Path:
     return sweep_folder(name) / SWEEP_FILE_NAME
 
 
+def numbered_sweeps(name: str) -> list[SweepFile]:
+    """Return the saved sweeps that are named `name`, `name-2`, `name-3` and so on, in this order."""
+    numbered = re.compile(rf"{re.escape(name[:_STEM_LENGTH])}-\d+")
+    names = sorted((other for other in sweep_names() if other == name or numbered.fullmatch(other)), key=len)
+    return [replace(read_sweep(sweep_file_path(other))[0], sweep=other) for other in names]
+
+
+def unused_sweep_name(name: str) -> str:
+    """Return the first of `name`, `name-2`, `name-3` and so on that no sweep has."""
+    names = itertools.chain([name], (f"{name[:_STEM_LENGTH]}-{number}" for number in itertools.count(2)))
+    return next(candidate for candidate in names if not sweep_file_path(candidate).exists())
+
+
+def best_sweep_name(search: str) -> str:
+    """Return the name of the sweep that tests the best combination of a search; it is never a sweep of the user."""
+    name = f"{search[:_STEM_LENGTH]}-best"
+    return next((sweep.sweep for sweep in numbered_sweeps(name) if sweep.best_of == search), unused_sweep_name(name))
+
+
+def read_imported_file(name: str, document: YamlDocument, where: str | None = None) -> YamlDocument:
+    """Read the description of an imported encoder that a table or sweep names in `document`, at the place `where`."""
+    unimported = document.unimported if isinstance(document, SweepDocument) else {}
+    return unimported.get(name) or read_experiment_file("imported", name, where)
+
+
 def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDocument]:
     """Read the declaration of a sweep from a file, or from the text `typed`, which the command line has composed."""
     plain_document = read_yaml(path, typed)
@@ -140,21 +177,38 @@ def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDo
     return sweep, document
 
 
-def write_sweep(sweep: SweepFile, methods: Iterable[Path]) -> None:
-    """Write the declaration of a sweep, and copies of the files of its own methods, to the sweep's folder."""
+def write_sweep(sweep: SweepFile, document: YamlDocument) -> None:
+    """Write the declaration of a sweep to the sweep's folder, after copies of the files of its own methods.
+
+    The paths of the methods are relative to `document`. A copy lies in a folder that is named by the hash of its
+    content, so it never replaces another method, whatever the names of the files are.
+    """
     folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
-    for path in methods:
-        write_user_file(folder / path.name, path.read_bytes(), remedy)
-    write_user_file(folder / SWEEP_FILE_NAME, sweep.to_yaml().encode(), remedy)
+
+    def copy_method(path: Path) -> str:
+        name, source = _read_as_copy(path)
+        write_user_file(folder / name, source, remedy)
+        return name
+
+    write_user_file(folder / SWEEP_FILE_NAME, rename_methods(sweep, document, copy_method).to_yaml().encode(), remedy)
 
 
-def method_files(sweep: SweepFile, document: YamlDocument) -> list[Path]:
-    """Return the paths of the files of a sweep's own methods; raise ConfigError if two files have the same name."""
-    names = [*filter(None, [sweep.method]), *filter(is_method_file, sweep.beside)]
-    paths = {Path(name).name: document.path.parent / name for name in names}
-    if len(paths) < len(names):
-        raise document.error("beside", "names two files with the same name, or a file twice; rename one of them")
-    return list(paths.values())
+def as_saved(sweep: SweepFile, document: YamlDocument) -> SweepFile:
+    """Return the declaration that `write_sweep` would write, in which two methods are equal only if their files are."""
+    return rename_methods(sweep, document, lambda path: _read_as_copy(path)[0])
+
+
+def _read_as_copy(path: Path) -> tuple[str, bytes]:
+    """Return the path that a copy of a method's file has in the folder of a sweep, and the content of the file."""
+    source = read_method_source(path, display_path(path))
+    return f"methods/{hashlib.sha256(source).hexdigest()[:16]}/{path.name}", source
+
+
+def rename_methods(sweep: SweepFile, document: YamlDocument, new_name: Callable[[Path], str]) -> SweepFile:
+    """Return a sweep that names the file of each own method by `new_name(path of the file)`."""
+    folder = document.path.parent
+    beside = tuple(new_name(folder / name) if is_method_file(name) else name for name in sweep.beside)
+    return replace(sweep, method=sweep.method and new_name(folder / sweep.method), beside=beside)
 
 
 def is_method_file(name: str) -> bool:

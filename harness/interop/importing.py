@@ -38,6 +38,25 @@ def import_encoder(file: Path, name: str, runs: RunsFolder, commit: str, say: Ca
     For a TensorFlow checkpoint, `file` is the path of its index file, with or without `.index`, or the folder of the
     checkpoint. `commit` is the commit of the harness, which the record of the run names.
     """
+    spec, state, source = _read_encoder(file, name)
+    described, text = folder_for_kind("imported") / f"{name}.yaml", _description(file, spec, source)
+    if not described.exists():
+        write_durably(described, lambda opened: opened.write(text.encode()))
+    _store_as_run(spec, state, source, runs, commit)
+    shown = f"{spec.encoder} of width {spec.width}, {EncoderConventions(spec.padding, spec.inputs)}"
+    say(f"{shown}, from {source['origin']}: {runs.attempt_folder(run_key(spec))}")
+    say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
+    return 0
+
+
+def describe_encoder(file: Path, name: str) -> str:
+    """Return the text that `import_encoder` would write to experiments/imported/<name>.yaml; write nothing."""
+    spec, _, source = _read_encoder(file, name)
+    return _description(file, spec, source)
+
+
+def _read_encoder(file: Path, name: str) -> tuple[ImportedEncoderSpec, dict[str, Tensor], dict[str, str]]:
+    """Return an encoder, its tensors and facts about its file; raise ConfigError if it cannot have the name `name`."""
     if not _NAME.fullmatch(name):
         raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
     tensors, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
@@ -53,12 +72,10 @@ def import_encoder(file: Path, name: str, runs: RunsFolder, commit: str, say: Ca
         tensors_sha256=tensors_sha256(state),
         inputs=conventions.inputs,
     )
-    described = _write_declaration(name, spec, source, _pretraining_size(file, source["origin"]))
-    _store_as_run(spec, state, source, runs, commit)
-    shown = f"{encoder} of width {width}, {conventions}"
-    say(f"{shown}, from {source['origin']}: {runs.attempt_folder(run_key(spec))}")
-    say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
-    return 0
+    path = folder_for_kind("imported") / f"{name}.yaml"
+    if path.exists() and any(read_yaml(path).data.get(key) != value for key, value in _settings(spec).items()):
+        raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
+    return spec, state, source
 
 
 def _read_file(file: Path) -> tuple[dict[str, Tensor], EncoderConventions, dict[str, str]]:
@@ -99,22 +116,17 @@ def _pretraining_size(file: Path, origin: str) -> int | None:
     return read_image_size(file) if origin == "safetensors" else None
 
 
-def _write_declaration(name: str, spec: ImportedEncoderSpec, source: Mapping[str, str], size: int | None) -> Path:
-    """Write the YAML file through which tables can use the encoder; raise ConfigError if its name is already in use."""
-    path = folder_for_kind("imported") / f"{name}.yaml"
-    own = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
-    if path.exists():
-        known = read_yaml(path).data
-        if {key: known.get(key) for key in own} != own:
-            raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
-        return path
-    path.parent.mkdir(parents=True, exist_ok=True)
+def _settings(spec: ImportedEncoderSpec) -> dict[str, object]:
+    return {key: value for key, value in to_json_value(spec).items() if key != "kind"}
+
+
+def _description(file: Path, spec: ImportedEncoderSpec, source: Mapping[str, str]) -> str:
+    """Return the content of the YAML file through which tables can use the encoder in `file`."""
     heading = (
         f"# An imported encoder: run {run_key(spec)}. If it is missing, import the source again with `harness import`."
     )
-    text = heading + "\n" + yaml.safe_dump({**own, "pretraining_size": size, "source": dict(source)}, sort_keys=False)
-    write_durably(path, lambda file: file.write(text.encode()))
-    return path
+    facts = {"pretraining_size": _pretraining_size(file, source["origin"]), "source": dict(source)}
+    return heading + "\n" + yaml.safe_dump(_settings(spec) | facts, sort_keys=False)
 
 
 def _store_as_run(

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from harness.core.errors import ConfigError
-from harness.planning.plan import PlannedRun
+from harness.planning.plan import PlannedRun, total_device_hours
 
 # In each update, a device waits for the other devices as long as it takes to process SYNC_OVERHEAD_IMAGES images.
 # With 20 images, the predicted times for a ResNet-50 on 8 to 256 H100s agree within 10 % with docs/speed.md.
@@ -92,3 +92,8 @@ def simulate_schedule(todo: Sequence[PlannedRun], allocation: GpuAllocation) -> 
             if not waits_for[follower]:
                 heapq.heappush(ready, follower)
     return times
+
+
+def utilisation(runs: Sequence[PlannedRun], wall: float, cluster: GpuAllocation) -> float:
+    """Return the fraction of `wall` hours in which the devices of a cluster work on the runs."""
+    return total_device_hours(runs) / (wall * cluster.gpus) if wall else 0.0

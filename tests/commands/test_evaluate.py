@@ -21,6 +21,7 @@ from harness.specs.imported import ImportedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
+from tests.support.sweeps import declare
 
 
 @pytest.mark.slow
@@ -32,7 +33,7 @@ def test_imported_encoders_are_compared(
     for size in ("tiny", "small"):
         assert main(["import", str(checkpoints / f"byol_{size}_checkpoint.pkl"), "--as", size]) == 0
     assert f"`harness evaluate {size}`" in capfd.readouterr().out
-    assert main(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--name", "theirs", "--plan"]) == 0
+    declare(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--name", "theirs"])
     expansion = expand_table("theirs", "laptop")
     assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
     assert all(isinstance(replicate.subject, ImportedEncoderSpec) for replicate in expansion.replicates)
@@ -63,7 +64,7 @@ def test_released_encoders_stand_beside_their_published_results(
         str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))
         for name, size in names.items()
     ]
-    assert main(["evaluate", *files, "--name", "released", "--plan"]) == 0
+    declare(["evaluate", *files, "--name", "released"])
     runs, replicate = read_site().runs, expand_table("released", "laptop").replicates[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     ours = execute_run(write_spec(runs, replicate.evaluation), context).results["linear_imagenet.top1"]
@@ -78,7 +79,7 @@ def test_released_encoders_stand_beside_their_published_results(
     assert tested["ours"]["pretrain_res50x1"] == pytest.approx(ours)
 
     for number, changed in enumerate((["--set", "evaluate.epochs=3"], ["--evaluate", "knn_imagenet"])):
-        assert main(["evaluate", "pretrain_res50x1", *changed, "--name", f"changed{number}", "--plan"]) == 0
+        declare(["evaluate", "pretrain_res50x1", *changed, "--name", f"changed{number}"])
         assert main(["report", f"changed{number}"]) == 0
         assert "74.3" not in capfd.readouterr().out
 

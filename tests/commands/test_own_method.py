@@ -18,6 +18,7 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLE_METHODS
+from tests.support.sweeps import declare
 
 SWEEP = ["sweep", "byol_r50_300ep", "--method", "mine.py"]
 
@@ -37,10 +38,10 @@ def subjects(sweep: str) -> list[PretrainSpec]:
 
 
 def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
-    """Check that an edit changes nothing until the sweep is started again, and that all of its runs are then new."""
+    """Check that an edit never changes a sweep, and that the same command then starts one whose runs are all new."""
     name = "byol_r50_300ep-mine-weight"
-    grid = ["--grid", "objective.settings.weight=0.005,1", "--plan"]
-    assert main([*SWEEP, *grid]) == 0
+    grid = ["--grid", "objective.settings.weight=0.005,1"]
+    declare([*SWEEP, *grid])
     before = subjects(name)
     assert [one.objective.settings for one in before] == [{"weight": 0.005}, {"weight": 1.0}]
     assert all(one.model.predictor is None and one.objective.target == "online" for one in before)
@@ -48,20 +49,21 @@ def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
     with Path("mine.py").open("a") as file:
         file.write("\n# edited\n")
     assert subjects(name) == before
-    assert main([*SWEEP, *grid]) == 0
-    assert not {run_key(one) for one in subjects(name)} & {run_key(one) for one in before}
+    declare([*SWEEP, *grid])
+    assert subjects(name) == before
+    assert not {run_key(one) for one in subjects(f"{name}-2")} & {run_key(one) for one in before}
     assert (runs.run_folder(key) / "method.py").read_bytes() == original
     assert read_spec(runs, key) == before[0]
 
 
 def test_a_sweep_file_names_its_method_relative_to_itself(tmp_path: Path) -> None:
     """Check that a method in a YAML file is found from every folder, and gives the same runs as the command."""
-    assert main([*SWEEP, "--name", "typed", "--plan"]) == 0
+    declare([*SWEEP, "--name", "typed"])
     folder = tmp_path / "elsewhere"
     folder.mkdir()
     Path("mine.py").rename(folder / "mine.py")
     (folder / "mine.yaml").write_text("sweep: written\nrecipe: byol_r50_300ep\nmethod: mine.py\n")
-    assert main(["sweep", "elsewhere/mine.yaml", "--plan"]) == 0
+    declare(["sweep", "elsewhere/mine.yaml"])
     assert subjects("written") == subjects("typed")
 
 
@@ -99,10 +101,10 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     shutil.copy(EXAMPLE_METHODS["vicreg"], "vicreg.py")
     common = ["--set", "schedule.epochs=10"]
     weight = ["--set", "objective.settings.weight=0.01"]
-    assert main([*SWEEP, *common, *weight, "--beside", "byol_r50_300ep,vicreg.py", "--name", "all", "--plan"]) == 0
-    assert main([*SWEEP, *common, *weight, "--name", "a", "--plan"]) == 0
-    assert main(["sweep", "byol_r50_300ep", *common, "--name", "b", "--plan"]) == 0
-    assert main([*SWEEP[:3], "vicreg.py", *common, "--name", "c", "--plan"]) == 0
+    declare([*SWEEP, *common, *weight, "--beside", "byol_r50_300ep,vicreg.py", "--name", "all"])
+    declare([*SWEEP, *common, *weight, "--name", "a"])
+    declare(["sweep", "byol_r50_300ep", *common, "--name", "b"])
+    declare([*SWEEP[:3], "vicreg.py", *common, "--name", "c"])
     together, *apart = (
         {m.cell: m.evaluation_key for m in expand_table(name, "laptop").replicates if m.cell != UNTRAINED_CELL}
         for name in ("all", "a", "b", "c")
@@ -118,10 +120,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
 def test_the_sweep_of_the_examples(profile: str) -> None:
     """Check that the short examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
-    assert (
-        main(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("four_methods.yaml")), "--profile", profile, "--plan"])
-        == 0
-    )
+    declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("four_methods.yaml")), "--profile", profile])
     rows = {m.cell: m.pretraining for m in expand_table("four-methods", profile).replicates if m.pretraining}
     assert list(rows) == ["byol_r50_300ep", "simclr_r50_300ep", *EXAMPLE_METHODS]
     assert run_key(rows["byol_r50_300ep"]) in expand_table("5b", profile, cell="byol").runs()

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import harness
 from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
@@ -15,6 +16,7 @@ from harness.config.search_state import stopped_trainings_path
 from harness.config.sweep_file import read_sweep, sweep_file_path
 from harness.core.atomic_write import write_json
 from harness.tracking.record import Record
+from tests.support.sweeps import declare
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
 OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1-log:0.001:0.1"]
@@ -68,9 +70,38 @@ def test_a_search_continues(executed: list[tuple[str, int]]) -> None:
     assert [count for name, count in executed if name == "mine"] == [3, 3, 6]
 
 
+def test_a_repeated_search_with_other_values(
+    executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that the same command with more trials extends a search, and that one with another range starts anew."""
+    command = ["search", "byol_r50_300ep", "--name", "mine", "--seeds", "1"]
+    assert main([*command, *OVER, "--trials", "2"]) == 0
+    assert main([*command, *OVER, "--trials", "3"]) == 0
+    assert "this extends the search 'mine'" in capsys.readouterr().out
+    assert main([*command, *OVER[:2], "--trials", "2"]) == 0
+    assert "this starts the new search 'mine-2'" in capsys.readouterr().out
+    assert executed == [("mine", 2), ("mine-best", 1), ("mine", 3), ("mine-best", 1), ("mine-2", 2), ("mine-2-best", 1)]
+
+
+def test_a_search_keeps_a_sweep_with_the_name_of_its_best(
+    executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a user's sweep `mine-best` stays, and that the search, its table and Python agree on another name."""
+    declare(["sweep", "simclr_r50_300ep", "--name", "mine-best"])
+    before = sweep_file_path("mine-best").read_text()
+    assert main(["search", "byol_r50_300ep", *OVER[:2], "--trials", "2", "--name", "mine"]) == 0
+    assert sweep_file_path("mine-best").read_text() == before
+    found = harness.search("byol_r50_300ep", {"optimizer.base_lr": "log:0.1:1"}, trials=3, name="mine")
+    assert set(found["table"]) == {"mine-best-2"}
+    assert executed == [("mine", 2), ("mine-best-2", 3), ("mine", 3), ("mine-best-2", 3)]
+    capsys.readouterr()
+    assert main(["report", "mine"]) == 0
+    assert "is in the table mine-best-2." in capsys.readouterr().out
+
+
 def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a budget pays for whole trainings at first, and then for more with what stopped ones have saved."""
-    assert main(["sweep", "byol_r50_300ep", "--name", "one", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", "--name", "one"])
     capsys.readouterr()
     assert main(["plan", "one", "--json"]) == 0
     each = json.loads(capsys.readouterr().out)["gpu_hours"]
@@ -107,8 +138,8 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
 )
 def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that each mistake gives one line and exit code 2, and leaves no search behind."""
-    assert main(["search", "byol_r50_300ep", *OVER, "--trials", "2", "--name", "known", "--plan"]) == 0
-    assert main(["sweep", "byol_r50_300ep", "--name", "listed", "--plan"]) == 0
+    declare(["search", "byol_r50_300ep", *OVER, "--trials", "2", "--name", "known"])
+    declare(["sweep", "byol_r50_300ep", "--name", "listed"])
     capsys.readouterr()
     assert main(["search", *arguments, "--plan"]) == 2
     (line,) = capsys.readouterr().err.splitlines()

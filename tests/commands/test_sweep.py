@@ -15,6 +15,7 @@ from harness.planning.site import read_site
 from harness.reporting.figures import sweep_figure
 from harness.tracking.record import Record
 from tests.support import copy_declarations
+from tests.support.sweeps import declare
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
 GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.2,0.4"]
@@ -46,8 +47,8 @@ def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
 def test_typed_values_are_used_as_they_are() -> None:
     """Check that runs use the values that were typed, and that --paper-scale converts these values as in tables."""
     grid = ["--grid", "objective.tau_base=0.9,0.99"]
-    assert main(["sweep", "byol_r50_300ep", *grid, "--name", "typed", "--plan"]) == 0
-    assert main(["sweep", "byol_r50_300ep", *grid, "--name", "papers", "--paper-scale", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", *grid, "--name", "typed"])
+    declare(["sweep", "byol_r50_300ep", *grid, "--name", "papers", "--paper-scale"])
     typed, papers = (
         [m.pretraining.objective.tau_base for m in expand_table(name, "laptop").replicates if m.pretraining]
         for name in ("typed", "papers")
@@ -60,9 +61,7 @@ def test_a_sweep_shares_runs_with_tables() -> None:
     """Check that a cell of a sweep with the settings of a table's cell needs the same runs."""
     used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").replicates)
     assert used is not None
-    assert (
-        main(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5", "--plan"]) == 0
-    )
+    declare(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5"])
     keys = [set(expand_table(name, "laptop", seeds=1).runs()) for name in ("5b", "byol_r50_300ep-tau_base")]
     # the pretraining and the linear evaluation of BYOL, and the evaluation of the untrained encoder
     assert len(keys[0] & keys[1]) == 3
@@ -72,7 +71,7 @@ def test_only_the_best_cell_shows_its_test_result(
     write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that rows are sorted by their held-out scores, and that the best cell's test result is shown at the end."""
-    assert main(["sweep", "byol_r50_300ep", *GRID, "--seeds", "2", "--name", "mine", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", *GRID, "--seeds", "2", "--name", "mine"])
     low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
     finish(write, "mine", {low: 50.0, high: 80.0})
     assert main(["report", "mine"]) == 0
@@ -95,7 +94,7 @@ def test_only_the_best_cell_shows_its_test_result(
 
 def test_no_file_contains_hidden_test_results(write: Callable[..., Record], tmp_path: Path) -> None:
     """Check that the files of a sweep, including the data inside its page, have only the best cell's test result."""
-    assert main(["sweep", "byol_r50_300ep", *GRID[:2], "--name", "mine", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", *GRID[:2], "--name", "mine"])
     finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7})
     assert main(["report", "mine"]) == 0
     for name in ("index.html", "mine.csv", "mine.md", "mine.tex"):
@@ -111,7 +110,7 @@ def test_all_test_results_on_request(
     used: list[Path] = []
     monkeypatch.setattr("harness.commands.rendering.check_tables_writable", used.append)
     (tmp_path / "experiments" / "open" / "laptop").mkdir(parents=True)
-    assert main(["sweep", "byol_r50_300ep", *GRID[:2], "--test", "all", "--name", "open", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", *GRID[:2], "--test", "all", "--name", "open"])
     finish(write, "open", {"tau_base0.9": 50.0})
     assert main(["report", "open"]) == 0
     assert table(tmp_path, "open") == [("tau_base0.9", "valid.top1", 50.0), ("tau_base0.9", "top1", 51.0)]
@@ -122,7 +121,7 @@ def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypat
     """Check that each panel shows all held-out scores, and their means over the other two settings."""
     drawn = []
     monkeypatch.setattr(sweep_figure, "render_images", lambda draw, _name: drawn.append(draw()) or {})
-    assert main(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])
     cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
     finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})
     assert main(["report", "mine"]) == 0
@@ -138,7 +137,7 @@ def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypat
 
 def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a sweep without varied settings has a table, whose only row is named after the recipe."""
-    assert main(["sweep", "simclr_r50_300ep", "--name", "alone", "--plan"]) == 0
+    declare(["sweep", "simclr_r50_300ep", "--name", "alone"])
     finish(write, "alone", {"simclr_r50_300ep": 50.0})
     capsys.readouterr()
     assert main(["report", "alone"]) == 0
@@ -148,7 +147,7 @@ def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.Captur
 def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
     """Check that a recipe can be used again after a sweep without a name and without varied settings."""
     for options in ([], ["--data", "digits"], GRID[:2]):
-        assert main(["sweep", "byol_r50_300ep", *options, "--plan"]) == 0
+        declare(["sweep", "byol_r50_300ep", *options])
     names = {path.name for path in (tmp_path / "experiments").iterdir()}
     assert names == {f"byol_r50_300ep-{end}" for end in ("sweep", "digits", "tau_base")}
 
@@ -157,8 +156,8 @@ def test_a_sweep_from_a_file(tmp_path: Path, capsys: pytest.CaptureFixture[str])
     """Check that --write writes a file from which the same sweep can be started, and that sweeps are listed."""
     assert main(["sweep", "byol_r50_300ep", *GRID, "--name", "mine", "--write", "mine.yaml"]) == 0
     assert not (tmp_path / "experiments").exists()
-    assert main(["sweep", "mine.yaml", "--plan"]) == 0
-    assert main(["sweep", "mine", "--plan"]) == 0
+    declare(["sweep", "mine.yaml"])
+    declare(["sweep", "mine"])
     capsys.readouterr()
     assert main(["sweep"]) == 0
     assert capsys.readouterr().out.splitlines()[1].split() == [
@@ -188,14 +187,14 @@ def test_a_sweep_from_a_file(tmp_path: Path, capsys: pytest.CaptureFixture[str])
         ),
         (["byol_r50_300ep", "--grid", "a=1", "--grid", "a=2"], "--grid a: is given twice"),
         (["known", "--seeds", "2"], "known already says what to compare; leave out --seeds, or name a recipe"),
-        (["byol_r50_300ep", "--name", "known", "--seeds", "2"], "sweep 'known' exists with other settings"),
+        (["byol_r50_300ep", "--write", "mine.yaml"], "--plan writes nothing; leave out --plan or --write"),
         (["byol_r50_300ep", "--name", "byol_r50_300ep"], "--name: sweep: 'byol_r50_300ep' is the name of a recipe"),
         (["none.yaml"], "none.yaml does not exist"),
     ],
 )
 def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that each mistake gives one line and exit code 2, and leaves no sweep behind."""
-    assert main(["sweep", "byol_r50_300ep", "--name", "known", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", "--name", "known"])
     capsys.readouterr()
     assert main(["sweep", *arguments, "--plan"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
@@ -204,7 +203,7 @@ def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: py
 
 
 @pytest.mark.parametrize(
-    ("options", "remedy"), [(["--plan"], "HARNESS_EXPERIMENTS"), (["--write", "experiments/a.yaml"], "--write")]
+    ("options", "remedy"), [([], "HARNESS_EXPERIMENTS"), (["--write", "experiments/a.yaml"], "--write")]
 )
 def test_an_unwritable_folder(options: list[str], remedy: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a folder that cannot be written gives one line and exit code 2."""
@@ -233,7 +232,7 @@ def test_runs_of_a_sweep_are_kept(
         if profile.stem != "laptop":
             profile.unlink()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
-    assert main(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.123", "--name", "mine", "--plan"]) == 0
+    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.123", "--name", "mine"])
     finish(write, "mine", {"tau_base0.123": 50.0})
     assert main(["report", "mine"]) == 0
     (key,) = (m.subject_key for m in expand_table("mine", "laptop", cell="tau_base0.123").replicates)

@@ -34,7 +34,7 @@ def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
         said: list[str] = []
         assert import_encoder(file, name, here.runs, "unknown", said.append) == 0
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
-        described.pop("source")
+        del described["source"], described["pretraining_size"]
         return run_key(from_dict(ImportedEncoderSpec, {"kind": "imported", **described})), said
 
     return run

@@ -28,6 +28,7 @@ from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 from tests.support import CHECKOUT
+from tests.support.sweeps import declare
 
 TRIALS = 12
 UPDATES = [*range(41, 405, 41), 405]  # after these updates, the trainings of the tests report their accuracy
@@ -44,7 +45,7 @@ class Driver:
 
     def declare(self, *options: str) -> None:
         over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
-        assert main(["search", "byol_r50_300ep", *over, "--name", "mine", "--plan", *options]) == 0
+        declare(["search", "byol_r50_300ep", *over, "--name", "mine", *options])
         self.keys = [
             replicate.subject_key for replicate in expand_table("mine", "laptop").replicates if replicate.pretraining
         ]
@@ -198,7 +199,7 @@ def test_a_budget_of_wall_time(driver: Driver) -> None:
         driver.search.check_time_budget(time.monotonic() + 2 * 3600)
     driver.work()
     assert driver.tenths() == [*asha(SCORES[:2]), *[0] * (TRIALS - 2)]
-    assert main(["search", "mine", "--budget-hours", "9", "--plan"]) == 0
+    declare(["search", "mine", "--budget-hours", "9"])
     driver.start()
     driver.work()
     assert driver.tenths() == asha(SCORES)

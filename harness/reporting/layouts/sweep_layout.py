@@ -10,9 +10,8 @@ from typing import Any, ClassVar, Self
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
-from harness.config.experiment_files import read_experiment_file
 from harness.config.search_space import SearchConfig
-from harness.config.sweep_file import SweepFile, is_method_file
+from harness.config.sweep_file import SweepFile, best_sweep_name, is_method_file, read_imported_file
 from harness.config.sweep_table import method_title, sweep_to_table, varied_settings
 from harness.config.table_file import read_table_file
 from harness.config.yaml_document import YamlDocument
@@ -40,6 +39,7 @@ class SweepLayout(TableLayout):
         tested_cells: the cells whose test results are shown; None for all cells. A sweep whose test results are hidden
             shows those of the best cell as soon as every cell has its held-out score.
         search: how the cells were chosen, if `harness search` has chosen them; its table shows no test results.
+        best_table: of a search, the name of the sweep that tests its best combination.
 
     """
 
@@ -49,6 +49,7 @@ class SweepLayout(TableLayout):
     held_out_metric: str
     tested_cells: tuple[str, ...] | None
     search: SearchConfig | None = None
+    best_table: str = ""
 
     @property
     def name(self) -> str:
@@ -121,7 +122,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
     if sweep.search:
         titles = {TRIAL_COLUMN: "Trial", **titles, STOPPED_COLUMN: "Stopped at update"}
     shown = (held_out,) if sweep.search else (held_out, tested)
-    paper, source = _published_numbers(sweep, tested)
+    paper, source = _published_numbers(sweep, document, tested)
     return SweepLayout(
         table=expansion.table,
         caption=_caption(sweep, replicates),
@@ -135,16 +136,19 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
         held_out_metric=held_out if held_out in METRICS else "",
         tested_cells=None if sweep.test == "all" else (),
         search=sweep.search,
+        best_table=best_sweep_name(expansion.table) if sweep.search else "",
     )
 
 
-def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[str, PaperNumber]], str]:
+def _published_numbers(
+    sweep: SweepFile, document: YamlDocument, metric: str
+) -> tuple[dict[str, dict[str, PaperNumber]], str]:
     """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
     if sweep.values != "paper" or sweep.data or sweep.set or varied_settings(sweep):
         return {}, ""
     paper, sources = {}, []
     for encoder in sweep.encoders:
-        file = read_experiment_file("imported", encoder).data.get("source", {}).get("file")
+        file = read_imported_file(encoder, document).data.get("source", {}).get("file")
         if (
             file in RELEASED_ENCODER_CELLS
             and read_table_file(RELEASED_ENCODER_CELLS[file][0])[0].evaluate == sweep.evaluate
@@ -159,9 +163,9 @@ def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[st
 def _caption(sweep: SweepFile, replicates: list[CellReplicate]) -> str:
     if sweep.encoders:
         return f"imported encoders, {sweep.evaluate} on {replicates[0].evaluation.data.dataset}"
-    recipe = f"{sweep.recipe} with {sweep.method}" if sweep.method else sweep.recipe
+    recipe = f"{sweep.recipe} with {Path(sweep.method).name}" if sweep.method else sweep.recipe
     if sweep.beside:
-        recipe += f" beside {', '.join(sweep.beside)}"
+        recipe += f" beside {', '.join(Path(name).name for name in sweep.beside)}"
     pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
     return f"{recipe}, {describe_training(pretrainings, replicates)}"
 

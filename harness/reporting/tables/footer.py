@@ -54,7 +54,7 @@ def _sweep_notes(table: Table) -> Iterator[str]:
     if isinstance(table.layout, SweepLayout) and table.layout.search is not None:
         yield (
             "Sorted by the score on held-out training images. The test result of the best combination, trained with "
-            f"other seeds, is in the table {table.layout.name}-best."
+            f"other seeds, is in the table {table.layout.best_table}."
         )
         return
     hidden = [cell for cell in table.cells if not table.layout.shows_result(cell, "")]
