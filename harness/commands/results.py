@@ -13,7 +13,7 @@ from harness.tracking.local_store import open_tracking_store
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import LiveResults, Results
 from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
-from harness.tracking.sync import sync_runs
+from harness.tracking.sync import find_recorded_runs, sync_runs
 from harness.tracking.sync_cache import sync_cached
 
 
@@ -38,9 +38,9 @@ def sync_and_read_results(plan: Plan, site: Site) -> Results:
 def read_results_without_sync(plan: Plan, site: Site) -> Results:
     """Return the results that MLflow would have after `harness sync`, without writing to MLflow."""
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    began, store = site.runs.start_times(keys), MemoryStore(site.tracking_uri)
+    store = MemoryStore(site.tracking_uri)
     try:
-        in_mlflow = open_store(site).find(began, began)
+        in_mlflow = find_recorded_runs(site.runs, open_store(site), keys)
         # if a run has both a record and a copy in MLflow, the record is used
         store.runs |= {key: replace(stored, stamp="") for key, stored in in_mlflow.items()}
     except TrackingError as error:

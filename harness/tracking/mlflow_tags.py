@@ -23,10 +23,10 @@ RESULT_PREFIX = "result."
 COST_PREFIX = "cost."
 # the tags that are set when a run is created in MLflow
 CREATION_TAGS = (STARTED_TAG, "harness.forgotten")
-# the beginnings of the names of tags that only some finished runs have
-OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", "harness.flag.")
 _FLAG_PREFIX = "harness.flag."
 _INPUTS_PREFIX = "harness.inputs."
+# the beginnings of the names of tags that only some runs have
+OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", _FLAG_PREFIX, _INPUTS_PREFIX)
 _OUTPUT_TAG = "harness.output"
 INPUTS_PER_TAG = 100  # a tag has at most 5000 characters, and a choice may have hundreds of candidates
 
@@ -73,6 +73,15 @@ def parse_mlflow_run(
     output = tags.get(_OUTPUT_TAG, "")
     intact = tags.get(_DIGEST_TAG) == _digest(state, results, flags, inputs, output)
     return TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, intact, inputs, output)
+
+
+def agrees_with_record(stored: TrackedRun, record: Record) -> bool:
+    """Return whether MLflow has all values of a record that reports use, and their digest.
+
+    The digest alone proves nothing, because whoever changes a number in MLflow can change this tag too.
+    """
+    found, true = (_digest(run.state, run.results, run.flags, run.inputs, run.output) for run in (stored, record))
+    return stored.intact and found == true
 
 
 def _restore_infinity(value: float) -> float:

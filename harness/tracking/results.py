@@ -13,6 +13,7 @@ from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun, TrackingStore
+from harness.tracking.sync import find_recorded_runs
 
 
 class Results(Protocol):
@@ -62,8 +63,8 @@ class LiveResults:
     """Reads results from MLflow and from the folder of runs.
 
     Each run is looked up only once, so that a report never mixes earlier and later results of the same run. Only runs
-    with a record in the folder `runs` are found; if `runs` is None, all runs in MLflow are found. `known` contains the
-    runs that have just been looked up.
+    with a record in the folder `runs` are found, and they have the values of this record; if `runs` is None, all runs
+    in MLflow are found. `known` contains the runs that have just been looked up and compared with their records.
     """
 
     def __init__(
@@ -91,8 +92,8 @@ class LiveResults:
         visited, wanted = set[str](), set(keys)
         while wanted:
             if unseen := sorted(key for key in wanted if key not in self._looked_up):
-                start_times = None if self._runs is None else self._runs.start_times(unseen)
-                tracked = self._store.find(unseen if start_times is None else start_times, start_times)
+                runs, store = self._runs, self._store
+                tracked = store.find(unseen) if runs is None else find_recorded_runs(runs, store, unseen)
                 self._looked_up.update({key: tracked.get(key) for key in unseen})
             visited |= wanted
             wanted = {key for made in wanted if (run := self._looked_up[made]) for key in input_keys(run)} - visited

@@ -10,14 +10,13 @@ Records are written atomically, and are on disk when the writing function return
 
 from __future__ import annotations
 
-import json
 import os
 import re
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from harness.core.atomic_write import write_json
-from harness.tracking.record import Record, RecordError, permission_message
+from harness.tracking.record import Record, RecordError
 from harness.tracking.record_file import add_checksum, read_record_file
 
 _KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
@@ -76,26 +75,18 @@ class RunsFolder:
             raise RecordError(f"{path} is the record of {record.key}; delete its folder to run {key} again")
         return record
 
-    def start_times(self, keys: Iterable[str], warn: Callable[[str], None] = lambda _: None) -> dict[str, float]:
-        """Return when each run has started, in Unix seconds; runs that have not started are left out.
-
-        `warn` is called with a message for each invalid record. Reports need the start times of thousands of runs, for
-        which `read` would take seconds.
-        """
-        times = {}
+    def read_all(self, keys: Iterable[str], warn: Callable[[str], None] = lambda _: None) -> dict[str, Record]:
+        """Return the records of the runs that have started; `warn` gets a message for each that cannot be read."""
+        records = {}
         for key in keys:
-            path = self.record_file(key)
             try:
-                times[key] = float(json.loads(path.read_bytes())["started_unix_s"])
-            except FileNotFoundError:
-                continue
-            except PermissionError:
-                warn(permission_message(path))
+                if (record := self.read(key)) is not None:
+                    records[key] = record
+            except RecordError as error:
+                warn(str(error))
             except OSError as error:  # shared storage fails now and then
-                warn(f"{path} cannot be read at the moment ({error.strerror}); its run is left out")
-            except (LookupError, RecursionError, TypeError, ValueError):
-                warn(f"{path} is not a valid record; delete this file to run it again")
-        return times
+                warn(f"{self.record_file(key)} cannot be read at the moment ({error.strerror}); its run is left out")
+        return records
 
     def write(self, record: Record) -> None:
         """Write the record of a run on which no process works: an imported encoder, or a discarded run."""

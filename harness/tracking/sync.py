@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.mlflow_tags import NAME_TAG
+from harness.tracking.mlflow_tags import NAME_TAG, agrees_with_record
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 from harness.tracking.store import TrackedRun, TrackingStore
@@ -41,7 +41,35 @@ def _as_sent(record: Record, points: list[MetricPoint], stamp: str) -> Record:
     if stamp.endswith(STOPPED_EARLY_FILE) and record.state == "running" and points:
         stopped = f"stopped at update {points[-1].step} by a search"
         return record.with_end("running", points[-1].time_unix_ms / 1000, error=stopped)
-    return replace(record, results={**record.held_out_score, **record.results})
+    return _with_held_out_score(record)
+
+
+def _with_held_out_score(record: Record) -> Record:
+    score = record.held_out_score
+    return replace(record, results={**score, **record.results}) if score else record
+
+
+def _find_copies(store: TrackingStore, records: Mapping[str, Record]) -> dict[str, TrackedRun]:
+    start_times = {key: record.started_unix_s for key, record in records.items()}
+    return store.find(start_times, start_times)
+
+
+def find_recorded_runs(runs: RunsFolder, store: TrackingStore, keys: Iterable[str]) -> dict[str, TrackedRun]:
+    """Look up the runs that have a readable record, and return them with the record's values, whatever MLflow says."""
+    records = runs.read_all(keys)
+    found = {}
+    for key, stored in _find_copies(store, records).items():
+        record = _with_held_out_score(records[key])
+        found[key] = replace(
+            stored,
+            state=record.state,
+            results=record.results,
+            flags=record.flags,
+            inputs=record.inputs,
+            output=record.output,
+            intact=True,
+        )
+    return found
 
 
 def sync_runs(
@@ -55,6 +83,8 @@ def sync_runs(
 ) -> list[str]:
     """Send every run that has a new record, new metrics or new labels, and return the keys of these runs.
 
+    A run whose values in MLflow differ from its record is sent again.
+
     Args:
         runs: the folder of all runs.
         store: where the runs are sent.
@@ -66,23 +96,22 @@ def sync_runs(
         unchanged: gets the runs that were up to date in MLflow, so that a report need not ask again.
 
     """
-    start_times = runs.start_times(keys, warn)
-    stored = store.find(start_times, start_times)
+    records = runs.read_all(keys, warn)
+    stored = _find_copies(store, records)
     changed, corrected = [], []
-    for key in start_times:
+    for key, first_read in records.items():
         run_labels = merge_labels(key, stored[key].labels if key in stored else {}, (labels or {}).get(key, {}))
         stamp = run_stamp(runs, key)
-        if not rebuild and key in stored and stored[key].stamp == stamp:
-            if stored[key].intact:
-                if not run_labels.items() <= stored[key].labels.items():
-                    store.add_labels(stored[key], run_labels)
-                    changed.append(key)
-                elif unchanged is not None:
-                    unchanged[key] = stored[key]
-                continue
-            corrected.append(key)
+        sent_before = not rebuild and key in stored and stored[key].stamp == stamp
+        if sent_before and agrees_with_record(stored[key], _with_held_out_score(first_read)):
+            if not run_labels.items() <= stored[key].labels.items():
+                store.add_labels(stored[key], run_labels)
+                changed.append(key)
+            elif unchanged is not None:
+                unchanged[key] = stored[key]
+            continue
         try:
-            record = runs.read(key)
+            record = runs.read(key)  # again, because what is sent must not be older than its stamp
             points, drop_count = MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()
         except RecordError as error:
             warn(str(error))
@@ -91,6 +120,8 @@ def sync_runs(
             warn(f"{runs.attempt_folder(key)} cannot be read at the moment ({error.strerror}); its run is left out")
             continue
         assert record is not None, "the file of the record existed a moment ago"
+        if sent_before and not agrees_with_record(stored[key], _with_held_out_score(record)):
+            corrected.append(key)
         if rebuild:
             store.delete(record)
         store.put(_as_sent(record, points, stamp), points, stamp, run_labels, drop_count)

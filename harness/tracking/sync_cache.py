@@ -14,7 +14,7 @@ from harness.tracking.mlflow_tags import STARTED_TAG
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun, TrackingStore
-from harness.tracking.sync import merge_labels, run_stamp, sync_runs
+from harness.tracking.sync import find_recorded_runs, merge_labels, run_stamp, sync_runs
 
 # MLflow needs milliseconds for each run that it returns, so its earlier answers are trusted from this many runs on.
 CACHED_FROM_RUNS = 1000
@@ -23,7 +23,7 @@ CACHE_FILE = "mlflow-cache.json.gz"  # the file with these answers, beside the f
 
 @dataclass(frozen=True)
 class _Cache:
-    """The finished runs as MLflow has last returned them.
+    """The finished runs as MLflow has last returned them, all of which were compared with their records.
 
     Attributes:
         revision: the revision of the store when the cache was written.
@@ -67,8 +67,7 @@ def sync_cached(
     if sent:
         # Sending has made a new revision. Confirming a few runs now saves the next report the import of MLflow.
         revision, confirmed, reused = store.revision(), frozenset(), reused | answers
-        start_times = runs.start_times(sent if many or revision is None else [*reused, *sent])
-        answers = store.find(start_times, start_times)
+        answers = find_recorded_runs(runs, store, sent if many or revision is None else [*reused, *sent])
 
     current = reused | answers
     finished = {key: run for key, run in current.items() if run.state in FINISHED_STATES}
@@ -105,7 +104,7 @@ def _read_cache(file: Path) -> _Cache:
     """Return the cache in a file, or an empty one if the file is missing or fails gzip's checksum."""
     try:
         content = json.loads(gzip.decompress(file.read_bytes()))
-        cached_runs = {run["key"]: TrackedRun(**run) for run in content["runs"]}
+        cached_runs = {run["key"]: TrackedRun(**run) for run in content["compared_runs"]}
         return _Cache(cached_runs, content["revision"], frozenset(content["confirmed"]))
     except (EOFError, LookupError, OSError, TypeError, ValueError, zlib.error):
         return _Cache()
@@ -113,7 +112,7 @@ def _read_cache(file: Path) -> _Cache:
 
 def _write_cache(file: Path, cache: _Cache, warn: Callable[[str], None]) -> None:
     cached_runs = [vars(run) for run in cache.runs.values()]
-    content = {"runs": cached_runs, "revision": cache.revision, "confirmed": sorted(cache.confirmed)}
+    content = {"compared_runs": cached_runs, "revision": cache.revision, "confirmed": sorted(cache.confirmed)}
     try:
         write_atomically(file, gzip.compress(json.dumps(content).encode(), compresslevel=1))
     except OSError as error:

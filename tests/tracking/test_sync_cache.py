@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gzip
+import json
 import os
 import shutil
 from collections.abc import Callable
@@ -11,8 +13,11 @@ from unittest.mock import patch
 import pytest
 
 from harness.tracking import sync_cache
+from harness.tracking.mlflow_tags import run_tags
 from harness.tracking.record import Record
+from harness.tracking.results import LiveResults
 from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackedRun
 from harness.tracking.sync_cache import CACHE_FILE, sync_cached
 
 pytest.importorskip("mlflow")
@@ -91,6 +96,58 @@ def test_an_edited_number_is_never_reported(
     assert sync_cached(runs, store, keys, {}, said.append, verify=verify)[0] == [A]
     assert A in said[0]
     assert sync_cached(runs, store, KEYS, {}, pytest.fail) == ([], store.find(KEYS))
+
+
+def _forge(store: MlflowStore, forged: Record) -> None:
+    """Give a run in MLflow the values of another record, together with the tag that holds their digest."""
+    client, stored = MlflowClient(store.uri), store.find([forged.key])[forged.key]
+    for name, value in forged.results.items():
+        client.log_metric(stored.run_id, f"result.{name}", value)
+    for name, value in run_tags(forged, stored.stamp, 0).items():
+        client.set_tag(stored.run_id, name, value)
+    assert store.find([forged.key])[forged.key].intact, "MLflow alone cannot tell"
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"results": {"pretrain.loss": 9.0}}, {"state": "diverged", "flags": {"collapsed": True}, "inputs": {"x": "0"}}],
+)
+def test_the_record_wins_over_a_forged_digest(
+    runs: RunsFolder, store: MlflowStore, record: Make, changes: dict[str, object]
+) -> None:
+    """Check that reports get the record's values before any sync, and that verifying writes them to MLflow again."""
+
+    def values(run: TrackedRun) -> tuple[object, ...]:
+        return run.state, run.results, run.flags, run.inputs, run.intact
+
+    true = ("done", {"pretrain.loss": 0.25}, {"collapsed": False}, {}, True)
+    _forge(store, record(A, started_unix_s=1000.0, **changes))
+    assert values(LiveResults(store, runs).find([A])[A]) == true
+    said: list[str] = []
+    sent, known = sync_cached(runs, store, KEYS, {}, said.append, verify=True)
+    assert (sent, said) == ([A], [f"MLflow differed from the records of {A}; it has been corrected"])
+    assert values(known[A]) == values(store.find([A])[A]) == true
+    assert sync_cached(runs, store, KEYS, {}, pytest.fail, verify=True)[0] == []
+
+
+def test_mlflow_does_not_stand_in_for_a_damaged_record(runs: RunsFolder, store: MlflowStore) -> None:
+    """Check that a run is left out, and named, if nothing is left with which MLflow's numbers could be compared."""
+    path = runs.record_file(A)
+    path.write_text(path.read_text().replace('loss": 0.25', 'loss": 0.35'))
+    os.utime(path, (0, 0))
+    said: list[str] = []
+    assert sync_cached(runs, store, [A], {}, said.append) == ([], {})
+    assert str(path) in said[0]
+    assert LiveResults(store, runs).find([A]) == {}
+
+
+def test_the_cache_of_an_earlier_version_is_not_trusted(runs: RunsFolder, store: MlflowStore) -> None:
+    """Check that answers are not reused which were cached without a comparison with the records."""
+    expected = store.find(KEYS)
+    forged = [vars(run) | {"results": {"pretrain.loss": 9.0}} for run in expected.values()]
+    content = json.dumps({"runs": forged, "revision": None, "confirmed": []})
+    runs.path.with_name(CACHE_FILE).write_bytes(gzip.compress(content.encode()))
+    assert sync_cached(runs, store, KEYS, {}, pytest.fail) == ([], expected)
 
 
 def test_a_damaged_cache_changes_no_result(runs: RunsFolder, store: MlflowStore) -> None:
