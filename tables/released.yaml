@@ -118,6 +118,8 @@ settings:
   - {of: evaluations/depth_nyu, field: saturation, paper: [0.5, 1.5]}
   - {of: evaluations/depth_nyu, field: hue, paper: 0.2}
   - {of: evaluations/depth_nyu, field: learning_rate, paper: 0.16}
+  - {of: evaluations/depth_nyu, field: warmup_fraction}
+  - {of: evaluations/depth_nyu, field: decay}
   - {of: evaluations/depth_nyu, field: steps, paper: 7500}
   - {of: evaluations/depth_nyu, field: batch, paper: 256}
   - {of: evaluations/depth_nyu, field: momentum}

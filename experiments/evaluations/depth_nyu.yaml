@@ -1,7 +1,8 @@
 # The paper's depth estimation (its appendix D.6): fast up-projections on top of the encoder. The whole network is
 # trained with the reverse Huber loss on the frames of NYU v2 at half their size, and tested once on the official 654
 # test frames. No hyperparameters are selected.
-# Not stated in the paper and chosen here: SGD with momentum, and the learning-rate schedule.
+# Not stated in the paper and chosen here: SGD with momentum, and the learning-rate schedule. The paper's learning rate is
+# the peak of this schedule; at a constant rate, the score would depend on exactly when the training ends.
 kind: depth
 evaluation: depth
 evaluation_version: 1
@@ -14,6 +15,8 @@ brightness: 0.1255
 saturation: [0.5, 1.5]
 hue: 0.2
 learning_rate: 0.16
+warmup_fraction: 0.05
+decay: cosine
 steps: 7500
 batch: 256
 precision: tf32

@@ -21,6 +21,7 @@ from harness.specs.depth import DepthSpec
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
+from harness.training.schedules import warmup_and_decay
 
 RESNET50_FEATURES = 2048  # the paper's numbers of filters, UP_PROJECTION_FILTERS, are for this encoder
 SCORE_BATCH = 16
@@ -40,8 +41,7 @@ class DepthRegression(Method):
 class DepthTraining(FinetuneTask[DepthNetwork]):
     """Trains a depth network, and tests it once after the last update.
 
-    Batch norm uses the statistics of the whole update batch in training, and the running statistics in the test. The
-    learning rate is constant, because the paper states a single value.
+    Batch norm uses the statistics of the whole update batch in training, and the running statistics in the test.
     """
 
     name = "depth"
@@ -59,7 +59,9 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
         self.compile_for(ranks.plan.microbatch, *spec.crop)
 
     def learning_rate(self, step: int) -> float:
-        return self.spec.learning_rate
+        spec = self.spec
+        warmup_steps = round(spec.warmup_fraction * spec.steps)
+        return warmup_and_decay(step, spec.steps, warmup_steps, spec.learning_rate, spec.decay)
 
     def update(self, step: int, batch: DepthBatch) -> None:
         self.train_on(step, [(self._images(batch), batch.depths)], batch.numbers)

@@ -24,6 +24,8 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
         flip, grayscale: the probabilities that a training image is flipped, and that it is converted to grey.
         brightness, hue: the largest amounts by which brightness and hue are raised or lowered.
         saturation: the range of the factor by which the saturation is multiplied.
+        warmup_fraction: the fraction of `steps` over which the learning rate rises from 0 to `learning_rate`.
+        decay: `cosine` lowers the learning rate to 0 after the warm-up; `none` keeps it constant.
 
     """
 
@@ -45,6 +47,8 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
     momentum: float
     weight_decay: float
     seed: int
+    warmup_fraction: float = neutral(0.0)
+    decay: Literal["cosine", "none"] = neutral("none")
     precision: Float32Precision = neutral("float32")
 
     activation_factor: ClassVar[float] = (
@@ -61,6 +65,7 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
         checks.check_sgd_settings(self)
         checks.check_statistics_batch(self.batch)
         checks.check_learning_rate(self.learning_rate)
+        checks.check_within(self.warmup_fraction, 1.0, "warmup_fraction")
         for name, most in (("flip", 1.0), ("grayscale", 1.0), ("brightness", math.inf), ("hue", 0.5)):
             checks.check_within(getattr(self, name), most, name)
         checks.check_range("saturation", self.saturation)

@@ -165,6 +165,7 @@ MISTAKES = [
     ("depth_nyu", "[228, 304]", "[304, 228]", "crop: 304 by 228 does not fit into frames of 240 by 320"),
     ("depth_nyu", "hue: 0.2", "hue: 0.6", "hue: must lie between 0 and 0.5, not 0.6"),
     ("depth_nyu", "[0.5, 1.5]", "[0.0, 1.5]", "saturation: must be a range above 0, not 0.0 to 1.5"),
+    ("depth_nyu", "warmup_fraction: 0.05", "warmup_fraction: 375.0", "warmup_fraction: must lie between 0 and 1"),
     ("depth_nyu", "kind: depth", "kind: depht", "kind: unknown kind of evaluation 'depht'; did you mean 'depth'"),
 ]
 CELLS = {

@@ -13,7 +13,10 @@ import numpy as np
 import pytest
 import torch
 from torch import Tensor
+from torch.optim.lr_scheduler import CosineAnnealingLR
 
+from harness.config.expand import expand_table
+from harness.config.experiment_files import profile_names
 from harness.data.loading.dense_loader import DenseLoader
 from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform
 from harness.data.preparation.prepare import prepare_dataset
@@ -118,6 +121,45 @@ def test_first_updates_equal_plain_torch(nyu: Dataset, spec: DepthSpec) -> None:
     ours = task.network.state_dict()
     for name, value in network.state_dict().items():
         torch.testing.assert_close(ours[name], value, rtol=1e-9, atol=1e-12, msg=lambda text, name=name: name + text)
+
+
+def declared(profile: str) -> DepthSpec:
+    """Return the depth estimation of Table 4b at a profile."""
+    evaluation = expand_table("4b", profile, cell="byol").replicates[0].evaluation
+    assert isinstance(evaluation, DepthSpec)
+    return evaluation
+
+
+@pytest.mark.parametrize("profile", profile_names())
+def test_every_profile_warms_up_and_decays(profile: str, task: DepthTraining) -> None:
+    """Check that the learning rate rises from 0 for a twentieth of the updates, and then follows torch's cosine."""
+    task.spec = declared(profile)
+    peak, steps, warmup = task.spec.learning_rate, task.spec.steps, task.spec.steps // 20
+    optimizer = torch.optim.SGD([torch.zeros(1)], lr=peak)
+    cosine, expected = CosineAnnealingLR(optimizer, steps - warmup), list(np.linspace(0, peak, warmup, endpoint=False))
+    for _ in range(steps - warmup):
+        expected += cosine.get_last_lr()
+        optimizer.step()
+        cosine.step()
+    np.testing.assert_allclose([task.learning_rate(step) for step in range(steps)], expected, rtol=1e-6)
+
+
+@pytest.mark.slow
+def test_the_last_updates_hardly_change_the_score(nyu: Dataset, spec: DepthSpec) -> None:
+    """Check that the score at `laptop` does not depend on exactly when the training ends.
+
+    The scores after the last ten updates must differ by less than BYOL and SimCLR do in the paper: 1.3 points.
+    """
+    held_out = replace(spec.data, train="train", test="valid")
+    small = replace(declared("laptop"), data=held_out, frame=spec.frame, crop=spec.crop, batch=4, seed=10)
+    task, scores = begun(small, nyu), []
+    for step, batch in enumerate(task.feed(0)):
+        task.update(step, batch)
+        if step >= task.total - 10:
+            scores.append(task._score_test_split()["pct_1.25"])
+    task.close()
+    assert max(scores) - min(scores) < 1.3
+    assert min(scores) > 90, "a network that learns nothing has a steady score too"
 
 
 def errors(said: list[np.ndarray], truth: list[np.ndarray]) -> dict[str, float]:

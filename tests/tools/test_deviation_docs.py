@@ -147,7 +147,11 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         declared("evaluations/detection_voc", "test_edge"),
         declared("evaluations/detection_voc", "momentum"),
     ),
-    "depth: optimizer": lambda: (declared("evaluations/depth_nyu", "momentum"),),
+    "depth: optimizer": lambda: (
+        declared("evaluations/depth_nyu", "momentum"),
+        round(100 * declared("evaluations/depth_nyu", "warmup_fraction")),
+        declared("evaluations/depth_nyu", "decay"),
+    ),
     "held-out ImageNet images": lambda: (DATASETS["imagenet"].valid_images,),
     "Birdsnap's validation images": lambda: (DATASETS["birdsnap"].valid_images,),
     "Caltech-101's classes": lambda: (DATASETS["caltech101"].classes,),
