@@ -110,6 +110,7 @@ settings:
   - {of: evaluations/detection_voc, field: momentum}
   - {of: evaluations/detection_voc, field: weight_decay}
   - {of: evaluations/detection_voc_practical, field: learning_rate}
+  - {of: evaluations/detection_voc_practical, field: warmup_steps}
   - {of: evaluations/detection_voc_practical, field: steps}
   - {of: evaluations/detection_voc_practical, field: batch}
   - {of: evaluations/depth_nyu, field: crop, paper: [228, 304]}

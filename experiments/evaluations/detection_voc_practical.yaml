@@ -1,6 +1,7 @@
 # The detector of detection_voc.yaml, with the schedule of MoCo's released configuration for R50-C4 (used there on VOC
-# 2007 and 2012): 24,000 updates of 16 images, with a warm-up over the first 100 updates. A machine with eight GPUs can
-# process the 16 images of an update at once.
+# 2007 and 2012): 24,000 updates of 16 images, which a machine with eight GPUs can process at once.
+# MoCo's learning rate of 0.02 belongs to a detector whose batch norms use the statistics of the batch. Ours keep those
+# of pretraining, so learning rate and warm-up are PIRL's, whose detector does the same (docs/dense.md).
 kind: detection
 evaluation: detection
 evaluation_version: 1
@@ -9,11 +10,11 @@ edges: [480, 1024]
 test_edge: 1024
 anchors: [32, 64, 128, 256, 512]
 frozen: false
-learning_rate: 2.0e-2
+learning_rate: 3.0e-3
 drops: [0.75, 0.9166666666666666]
 steps: 24000
 batch: 16
 precision: tf32
 momentum: 0.9
 weight_decay: 1.0e-4
-warmup_steps: 100
+warmup_steps: 1000

@@ -31,6 +31,7 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
         drops: the times at which the learning rate falls to a tenth, as fractions of `steps`.
         samples: the number of regions per image with which the box head is trained.
         warmup_steps: the number of updates over which the learning rate rises from 0.
+        max_gradient_norm: if the gradient of an update is longer, it is scaled down to this length; None for no limit.
 
     """
 
@@ -52,6 +53,7 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
     seed: int
     samples: int = neutral(512)
     warmup_steps: int = neutral(0)
+    max_gradient_norm: float | None = neutral(None)
     precision: Float32Precision = neutral("float32")
 
     activation_factor: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
@@ -93,4 +95,6 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
         if not 0 <= self.warmup_steps <= self.steps:
             problem = f"must lie between 0 and the {self.steps} steps, not {self.warmup_steps}"
             raise StructureError("warmup_steps", problem)
+        if self.max_gradient_norm is not None and self.max_gradient_norm <= 0:
+            raise StructureError("max_gradient_norm", f"must be above 0, not {self.max_gradient_norm}")
         checks.check_grid_values("anchors", self.anchors, least=1)

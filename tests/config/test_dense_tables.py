@@ -62,6 +62,14 @@ def test_the_detection_and_depth_protocols_of_the_paper() -> None:
     assert DATASETS[depth.data.dataset].test_images == 654
 
 
+def test_the_practical_detection_has_a_rate_for_fixed_batch_norms() -> None:
+    """Check MoCo's schedule, and the rate and warm-up with which PIRL fine-tunes detectors with fixed batch norms."""
+    practical = expand_table("detection", "imagenet", cell="practical").replicates[0].evaluation
+    assert isinstance(practical, DetectionSpec)
+    assert [round(fraction * practical.steps) for fraction in (*practical.drops, 1)] == [18_000, 22_000, 24_000]
+    assert (practical.batch, practical.learning_rate, practical.warmup_steps) == (16, 0.003, 1000)
+
+
 def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
     """Check that naming another dataset in depth_nyu.yaml leads to new runs for depth estimation at every profile."""
     keys = {profile: evaluations(expand_table("4b", profile), "byol") for profile in profile_names()}
@@ -159,6 +167,7 @@ MISTAKES = [
         "batch: 1\nwarmup_steps: -1",
         "warmup_steps: must lie between 0 and the 1500000 steps",
     ),
+    ("detection_voc", "batch: 1", "batch: 1\nmax_gradient_norm: 0.0", "max_gradient_norm: must be above 0, not 0.0"),
     ("detection_voc", "momentum: 0.9", "momentum: 1.0", "momentum: must lie between 0 and 1, not 1.0"),
     ("detection_voc", "learning_rate: 1.0e-3", "learning_rate: 0.0", "learning_rate: must be above 0, not 0.0"),
     ("depth_nyu", "nyu-depth", "imagenet", "data.dataset: imagenet has no depth maps; its record type is class"),

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torchvision.io import ImageReadMode, decode_jpeg
 
+from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -25,7 +26,7 @@ from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
 from harness.models.faster_rcnn import Detections
 from harness.models.norm import set_momentum, update_running_stats
-from harness.models.resnet import ResNet
+from harness.models.resnet import ResNet, scale_weights
 from harness.specs.datasets import DATASETS
 from harness.specs.detection import DetectionSpec
 from harness.specs.evaluation_data import DenseData
@@ -90,12 +91,14 @@ def normalised(pixels: Tensor, scenes: Dataset) -> Tensor:
 
 
 @pytest.mark.usefixtures("float64")
-def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset) -> None:
+@pytest.mark.parametrize("limit", [None, 0.1])
+def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: float | None) -> None:
     """Check updates against plain torch: mean loss over images, Nesterov momentum, and weight decay on weights only.
 
-    The learning rate is warmed up and dropped, but not scaled with the batch size.
+    The learning rate is warmed up and dropped, but not scaled with the batch size. A limit applies to the length of
+    the mean gradient of all parameters, before weight decay is added.
     """
-    task = begun(spec, scenes)
+    task = begun(replace(spec, max_gradient_norm=limit), scenes)
     network = copy.deepcopy(task.network)
     weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
@@ -109,6 +112,8 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset) -> None
             total = total + sum(losses.values()) / 2
         optimizer.zero_grad()
         total.backward()
+        if limit is not None:
+            assert torch.nn.utils.clip_grad_norm_(network.parameters(), limit) > limit
         for group in optimizer.param_groups:
             group["lr"] = rate
         optimizer.step()
@@ -122,6 +127,26 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset) -> None
     ours = task.network.state_dict()
     for name, value in network.state_dict().items():
         torch.testing.assert_close(ours[name], value, rtol=1e-6, atol=1e-8, msg=lambda text, name=name: name + text)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_laptop_profile_survives_large_activations(scenes: Dataset, seed: int) -> None:
+    """Check that the loss falls although the encoder's stored statistics are too small for the images.
+
+    This is the case at `laptop`, where encoders are pretrained on digits and then see coloured scenes.
+    """
+    declared = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
+    assert isinstance(declared, DetectionSpec)
+    torch.manual_seed(5)
+    encoder = ResNet("resnet_tiny")
+    scale_weights(encoder, 2.5)
+    small = replace(declared, batch=1, edges=(32, 48), seed=seed)
+    task, losses = DetectionTraining(small, encoder, scenes, Ranks.join(1, 1)), []
+    for step, batch in zip(range(20), task.feed(0), strict=False):
+        task.update(step, batch)
+        losses.append(task.last_metrics()["loss"])
+    task.close()
+    assert max(losses[-4:]) < max(losses[:4])
 
 
 @given(st.floats(0, 1, exclude_max=True), st.integers(1, 2000), st.integers(0, 2000))

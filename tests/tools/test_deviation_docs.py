@@ -147,6 +147,10 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         declared("evaluations/detection_voc", "test_edge"),
         declared("evaluations/detection_voc", "momentum"),
     ),
+    "detection_voc_practical": lambda: (
+        declared("evaluations/detection_voc_practical", "learning_rate"),
+        declared("evaluations/detection_voc_practical", "warmup_steps"),
+    ),
     "depth: optimizer": lambda: (
         declared("evaluations/depth_nyu", "momentum"),
         round(100 * declared("evaluations/depth_nyu", "warmup_fraction")),
