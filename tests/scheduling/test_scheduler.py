@@ -243,7 +243,7 @@ def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.Mo
     assert tune.scheduler.failed == []
 
 
-@pytest.mark.parametrize("left", ["interrupted", "missing"])
+@pytest.mark.parametrize("left", ["interrupted", "outdated", "missing"])
 def test_a_run_of_a_dead_sweep_is_taken_over(tune: Tune, monkeypatch: pytest.MonkeyPatch, left: RunStatus) -> None:
     """Check that a run is taken over if the sweep that was executing it has died."""
     monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)

@@ -15,6 +15,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.planning.plan import read_status
+from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
 from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
@@ -144,6 +145,15 @@ def test_a_further_list_matters_only_to_its_runs(runs: RunsFolder, data: Path) -
     on_list = read_inputs(runs, replace(BYOL.evaluation, data=replace(BYOL.evaluation.data, train="simclr-1")))
     assert on_list.items() <= dataset_digests(manifest).items()
     assert set(on_list.values()) - set(before.values()) == {16 * "a"}
+
+
+def test_an_imported_encoder_needs_no_record(runs: RunsFolder, finish: Finish) -> None:
+    """Check that an evaluation names the imported weights, and stays current without them, because its key does too."""
+    imported = ImportedEncoderSpec(kind="imported", encoder="resnet18", width=1, padding="torch", tensors_sha256="ab")
+    spec = replace(BYOL.evaluation, subject=write_spec(runs, imported))
+    record = finish(spec, results={TOP1: 52.8})
+    shutil.rmtree(runs.run_folder(spec.subject))
+    assert (record.inputs["imported"], read_status(runs, record.key, spec)) == ("ab", "done")
 
 
 def test_the_inputs_of_a_large_choice_fit_into_mlflow(finish: Finish) -> None:
