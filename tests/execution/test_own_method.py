@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shutil
 from dataclasses import replace
@@ -38,4 +39,5 @@ def test_an_own_method_trains(name: str, tiny: tuple[PretrainSpec, LinearSpec], 
     assert record is not None
     assert record.state == "done"
     assert record.cost["updates"] == 5
+    assert record.inputs["method"] == hashlib.sha256(EXAMPLE_METHODS[name].read_bytes()).hexdigest()
     assert (runs.run_folder(key) / "method.py").read_bytes() == EXAMPLE_METHODS[name].read_bytes()
