@@ -3,10 +3,11 @@
 docs/python.md describes the functions for notebooks and scripts.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
-
 from harness.core.version import VERSION
+
+# This file imports nothing from the standard library, not even `typing`: `python -m harness` executes it while the
+# working folder is still on the path.
+TYPE_CHECKING = False
 
 __version__ = VERSION
 __all__ = ["curves", "load_encoder", "results", "search", "sweep"]
@@ -15,10 +16,10 @@ if TYPE_CHECKING:
     from harness.api import curves, load_encoder, results, search, sweep
 else:
 
-    def __getattr__(name: str) -> Any:
+    def __getattr__(name: str) -> object:
         """Import harness.api when one of its functions is first used, because `harness train` works without pandas."""
         if name in __all__:
-            return getattr(import_module("harness.api"), name)
+            return getattr(__import__("harness.api", fromlist=[name]), name)
         raise AttributeError(f"module 'harness' has no attribute '{name}'")
 
     def __dir__() -> list[str]:

@@ -21,6 +21,7 @@ from harness.commands.sweep_declaration import compose_sweep, draft_sweep
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.sweep_file import best_sweep_name
 from harness.core.errors import ConfigError
+from harness.core.working_folder import hide_working_folder
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
@@ -52,6 +53,7 @@ class SweepKeys(TypedDict, total=False):
     test: Literal["chosen", "all"]
 
 
+@hide_working_folder()
 def sweep(
     recipe: str,
     grid: Mapping[str, Iterable[Any] | str] | None = None,
@@ -81,6 +83,7 @@ def sweep(
     return results(sweep_name, profile=profile)
 
 
+@hide_working_folder()
 def search(
     recipe: str,
     over: Mapping[str, Iterable[Any] | str],

@@ -24,6 +24,7 @@ from harness.core.errors import ConfigError, UserError
 from harness.core.redaction import escape_controls
 from harness.core.signals import RESUME_HINT
 from harness.core.version import VERSION
+from harness.core.working_folder import hide_working_folder
 
 VERBS = {
     "run": "execute the missing runs, then write the report",
@@ -79,6 +80,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
+@hide_working_folder()
 def main(arguments: list[str] | None = None) -> int:
     """Run one command and return its exit code; print errors that the user can fix as one line on stderr."""
     if isinstance(sys.stdout, io.TextIOWrapper):

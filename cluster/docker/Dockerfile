@@ -65,6 +65,7 @@ COPY --from=build --chown=harness:harness /data /data
 # The commit of the checkout, which every record contains; the image has no .git folder.
 ARG HARNESS_COMMIT=unknown
 ENV PATH=/opt/harness/.venv/bin:${PATH} \
+    PYTHONSAFEPATH=1 \
     HARNESS_ROOT=/opt/harness \
     HARNESS_HOME=/harness \
     HARNESS_DATA=/data \
@@ -106,7 +107,10 @@ FROM python AS mlflow
 COPY --from=mlflow-build /opt/mlflow /opt/mlflow
 COPY cluster/docker/accounts.ini /etc/mlflow/accounts.ini
 RUN mkdir /artifacts && chown harness:harness /artifacts
+# With the first two variables after PATH, neither Python nor the web server imports modules from the working folder.
 ENV PATH=/opt/mlflow/.venv/bin:${PATH} \
+    PYTHONSAFEPATH=1 \
+    UVICORN_APP_DIR=/dev/null \
     MLFLOW_AUTH_CONFIG_PATH=/etc/mlflow/accounts.ini \
     MLFLOW_DISABLE_TELEMETRY=true \
     MLFLOW_SERVER_ENABLE_JOB_EXECUTION=false

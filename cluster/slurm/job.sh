@@ -45,6 +45,7 @@ free_port() {
 prepare_job() {
   [ -x .venv/bin/harness ] || fail "$PWD has no .venv; submit from the checkout, after \`make setup\` there"
   export PATH="$PWD/.venv/bin:$PATH"
+  export PYTHONSAFEPATH=1 # no Python of this job, Ray's daemons included, imports modules from the working folder
   read_words "$@"
   local home address
   home=$(harness site home) || exit 2

@@ -69,6 +69,7 @@ def _serve(site: Site, port: int, ready: str) -> None:
         "MLFLOW_BACKEND_STORE_URI": site.tracking_uri,  # `ps` would show the password of a database in an argument
         "MLFLOW_ARTIFACTS_DESTINATION": str(site.home / ARTIFACTS_FOLDER),
         "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
+        "UVICORN_APP_DIR": os.devnull,  # MLflow's web server imports from this folder, by default the working folder
     }
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryFile() as log, subprocess.Popen(command, env=environment, stdout=log, stderr=log) as server:

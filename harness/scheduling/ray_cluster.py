@@ -12,11 +12,13 @@ from tempfile import TemporaryDirectory
 import ray
 from ray._private import ray_constants
 from ray._private.utils import read_ray_address
+from ray.job_config import JobConfig
 
 from harness.core.errors import ConfigError, first_line
 from harness.core.parallel_map import usable_cores
 from harness.core.paths import PACKAGE_FOLDER
 from harness.core.redaction import mask_secrets
+from harness.core.working_folder import SAFE_PATH_VARIABLE, runs_from_working_folder
 from harness.scheduling import RAY_ENVIRONMENT
 from harness.scheduling.nodes import node_resources
 from harness.scheduling.versions import check_node_versions
@@ -27,6 +29,15 @@ CONNECT_TIMEOUT_S = 5.0
 HTTP2_PREFACE, HTTP2_SETTINGS_TYPE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0)), 4
 START_ATTEMPTS = 3
 OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
+
+
+class _JobWithoutWorkingFolder(JobConfig):
+    """Keeps the driver's working folder off the module path of Ray's workers; Ray adds it, and has no option not to."""
+
+    def _serialize(self) -> str:
+        if not runs_from_working_folder():
+            self._py_driver_sys_path = [folder for folder in self._py_driver_sys_path if folder != os.getcwd()]
+        return super()._serialize()
 
 
 @contextmanager
@@ -64,10 +75,11 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
 def _join_cluster(address: str) -> None:
     _check_reachable(address)
     # a local Ray inherits the environment variables of this process, but the nodes of a cluster do not
-    environment = {name: os.environ[name] for name in RAY_ENVIRONMENT}
+    environment = {name: os.environ[name] for name in RAY_ENVIRONMENT} | {SAFE_PATH_VARIABLE: "1"}
     try:
         ray.init(
             address=address,
+            job_config=_JobWithoutWorkingFolder(),
             log_to_driver=False,
             logging_level="ERROR",
             runtime_env={"env_vars": environment} | code_runtime_env(),
@@ -87,6 +99,7 @@ def _start_local_ray(folder: str) -> None:
             ray_constants.ENABLE_RAY_CLUSTER = False
             ray.init(
                 address="local",
+                job_config=_JobWithoutWorkingFolder(),
                 num_cpus=usable_cores(),
                 object_store_memory=OBJECT_STORE_BYTES,
                 include_dashboard=False,

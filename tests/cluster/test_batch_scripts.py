@@ -30,6 +30,7 @@ if sys.argv[1] == "site":
 here = pathlib.Path(os.environ["HARNESS_HOME"])
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(int(os.environ.get("CODE_WHEN_TOLD", "143"))))
 names = ("HARNESS_SITE", "HARNESS_WORKERS", "PROFILE", "RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN_PATH")
+names += ("PYTHONSAFEPATH",)
 (here / "run").write_text("\\n".join([*sys.argv[1:], *(f"{name}={os.environ.get(name)}" for name in names)]))
 while "CODE" not in os.environ:
     time.sleep(0.05)
@@ -123,6 +124,7 @@ def test_arguments_are_those_of_make(submitted: Submitted, script: str) -> None:
     assert told["HARNESS_SITE"] == "slurm"
     assert told["HARNESS_WORKERS"] == "8"
     assert told["RAY_AUTH_MODE"] == "token", "without a token, other users of the node could run code in this Ray"
+    assert told["PYTHONSAFEPATH"] == "1", "Ray's daemons must not import modules from the working folder"
     assert (submitted.home / "scratch").is_dir()
     assert submitted.slurm.asked == [], "a failed job must not be requeued"
     assert not Path(told["RAY_AUTH_TOKEN_PATH"]).exists(), "the token must be deleted"

@@ -122,3 +122,10 @@ def test_the_gpu_image_can_compile_kernels() -> None:
     """Check that the GPU image has the C compiler and the Python headers that Triton needs at run time."""
     installed = " ".join(rest for word, rest in dockerfile_stages()["cuda"] if word == "RUN")
     assert {"gcc", "libc6-dev", "libpython3-dev"} <= set(installed.split())
+
+
+def test_no_image_imports_from_the_working_folder() -> None:
+    """Check the variables that keep the working folder off the path of Python, and of MLflow's server uvicorn."""
+    runtime, mlflow = (dict(dockerfile_stages()[stage])["ENV"].split() for stage in ("runtime", "mlflow"))
+    assert "PYTHONSAFEPATH=1" in runtime
+    assert {"PYTHONSAFEPATH=1", "UVICORN_APP_DIR=/dev/null"} <= set(mlflow)

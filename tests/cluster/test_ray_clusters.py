@@ -38,6 +38,7 @@ def starts(config: dict[str, Any]) -> dict[str, dict[str, Any]]:
         assert "RAY_AUTH_MODE=token" in words[:begin], (
             "without a token, anybody on the network could run code in this Ray"
         )
+        assert "PYTHONSAFEPATH=1" in words[:begin], "Ray's daemons must not import modules from the working folder"
         found[role] = start.make_context("start", words[begin + 2 :]).params
     return found
 

@@ -1,0 +1,151 @@
+"""Plant a module of every name in the working folder, as a download may do, and check that none is executed."""
+
+from __future__ import annotations
+
+import json
+import pkgutil
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import harness
+from harness.cli import VERBS
+from harness.config.expand import expand_table
+from harness.core.errors import ConfigError
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.specs.run_key import run_key, to_json_value
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.checkout import Checkout
+from tests.support.processes import Child
+from tests.support.programs.ports import free_port
+
+PLANTED = """
+import sys
+with open({evidence!r}, "a") as file:
+    print(__name__, sys.orig_argv, file=file)
+sys.exit(1)
+"""
+# This script is outside the working folder, like the command `harness`. All verbs share it, to save imports.
+SCRIPT = """
+import json, os, sys
+from unittest.mock import patch
+from harness.cli import main
+
+if __name__ == "__main__":
+    for words, code, variables in json.loads(sys.argv[1]):
+        with patch.dict(os.environ, variables):
+            assert main(words) == code, words
+"""
+NO_RAY = {"RAY_ADDRESS": "127.0.0.1:1"}
+# The arguments, exit code and variables of each verb. Only the sweep starts Ray, with two workers so that Ray Train is
+# used; the other verbs that need Ray get as far as the connection, which they make in the same way.
+COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
+    "prepare": ("mine --imagefolder images", 0, {}),
+    "import": ("byol_tiny_checkpoint.pkl --as theirs", 0, {}),
+    "sweep": ("byol_r50_300ep --method barlow_twins.py --name own", 0, {"HARNESS_WORKERS": "2"}),
+    "run": ("table5b --seeds 1", 2, NO_RAY),
+    "rehearse": ("table5b", 2, NO_RAY),
+    "search": ("byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 2", 2, NO_RAY),
+    "evaluate": ("theirs", 2, NO_RAY),
+    "doctor": ("table5b", 1, NO_RAY),
+    "train": ("spec.json", 0, {}),
+    "plan": ("table5b", 0, {}),
+    "status": ("table5b", 0, {}),
+    "explain": ("table5b:byol", 0, {}),
+    "site": ("", 0, {}),
+    "sync": ("", 0, {}),
+    "export-results": ("results.json", 0, {}),
+    "report": ("table5b --from results.json", 0, {}),
+    "compare": ("laptop.json.gz laptop.json.gz table5b", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
+    "export": ("table5b:byol", 0, {}),
+    "publish": ("table5b:byol --out published", 0, {}),
+    "retire": ("{key} --reason test", 0, {}),
+    "gc": ("--yes", 0, {}),
+    "ui": ("--port {port}", 0, {}),
+}
+
+
+def plant_modules(folder: Path) -> Path:
+    """Imitate every module that can be imported, and return the file in which those that are executed leave a line."""
+    evidence = folder.with_name("executed.txt")
+    evidence.touch()
+    for name in {*sys.stdlib_module_names, *(module.name for module in pkgutil.iter_modules())} - {"harness"}:
+        (folder / f"{name}.py").write_text(PLANTED.format(evidence=str(evidence)))
+    return evidence
+
+
+def test_no_verb_is_forgotten() -> None:
+    assert COMMANDS.keys() == VERBS.keys()
+
+
+def test_python_m_harness(tmp_path: Path) -> None:
+    """Check `python -m`, which puts the working folder first on the path, with a verb that starts a child process."""
+    checkout = Checkout(tmp_path)
+    evidence = plant_modules(checkout.elsewhere)
+    (checkout.elsewhere / "results.json").write_text("{}")
+    done = checkout.harness("report", "table5b", "--from", "results.json")
+    assert evidence.read_text() == ""
+    assert "results.json is not a results file" in done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.ray
+@pytest.mark.server
+@pytest.mark.timeout(1200)
+def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check every verb and all processes that it starts; an own method in the same folder must still be trained."""
+    checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
+    folder, script = checkout.elsewhere, tmp_path / "command.py"
+    for table in (*checkout.root.glob("*/tables/table*.yaml"), *checkout.root.glob("tables/[tf]*.yaml")):
+        if table.name != "table5b.yaml":  # several verbs plan all tables
+            table.unlink()
+    evidence = plant_modules(folder)
+    script.write_text(SCRIPT)
+    shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", folder)
+    shutil.copy(CHECKOUT / "examples" / "methods" / "barlow_twins.py", folder)
+    shutil.copy(CHECKOUT / "docs" / "results" / "laptop.json.gz", folder)
+    for number in range(60):
+        write_file(
+            folder / "images" / f"class{number % 3}" / f"{number}.jpg",
+            encode_jpeg(generate_picture(number % 3, number)),
+        )
+    monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
+    spec = expand_table("5b", "laptop", seeds=1).replicates[0].subject
+    (folder / "spec.json").write_text(json.dumps(to_json_value(spec)))
+
+    commands = [
+        ([verb, *words.format(key=run_key(spec), port=free_port()).split()], code, variables)
+        for verb, (words, code, variables) in COMMANDS.items()
+    ]
+    options = checkout.command() | {"args": [sys.executable, script, json.dumps(commands)]}
+    said = tmp_path / "said.txt"
+    with said.open("w") as output, Child(**options, stdout=output, stderr=output) as process:
+        process.until(
+            lambda: evidence.read_text() or "until Ctrl-C" in said.read_text() or process.poll() is not None,
+            every_s=0.2,
+        )
+        process.terminate()
+        assert evidence.read_text() == ""
+    assert process.returncode == 0, said.read_text()
+    assert said.read_text().count("no Ray answers there") == sum(variables is NO_RAY for *_, variables in commands)
+
+
+def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the processes that `harness.sweep` starts, and that the notebook's own processes are not affected later."""
+    (tmp_path / "download").mkdir()
+    monkeypatch.chdir(tmp_path / "download")
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
+    evidence, child = plant_modules(Path.cwd()), [sys.executable, "-c", "import multiprocessing"]
+
+    def start_child(*_: object) -> None:
+        raise ConfigError(f"exit code {subprocess.call(child)}")
+
+    monkeypatch.setattr("harness.api.run", start_child)
+    with pytest.raises(ConfigError, match="exit code 0"):
+        harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.9]})
+    subprocess.call(child)
+    assert evidence.read_text().startswith("multiprocessing ")
