@@ -154,10 +154,12 @@ def finish_runs(home: Path, names: Sequence[str], profile: str) -> int:
     runs = RunsFolder(home / "runs")
     known = runs.read(EVALUATION)
     assert known is not None
-    for replicate in expand_table(names[0], profile).replicates:
+    expansion = expand_table(names[0], profile)
+    for replicate in expansion.replicates:
         tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
         selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
-        for key, spec in replicate.specs.items():
+        # an untrained encoder is no run, and has no record
+        for key, spec in (run for run in expansion.runs().items() if run[0] in replicate.keys):
             runs.write(replace(known, key=key, kind=spec.kind, spec=to_json_value(spec), selection=selection))
     return 0
 
