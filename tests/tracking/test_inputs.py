@@ -15,15 +15,19 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.planning.plan import read_status
+from harness.reporting.figures.learning_curves import CurveReader
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
 from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
+from harness.tracking.memory_store import MemoryStore
 from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
 from harness.tracking.record import Record
+from harness.tracking.results import LiveResults
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
+from harness.tracking.sync import sync_runs
 
 (BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
 TOP1 = "linear_imagenet.top1"
@@ -124,6 +128,23 @@ def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
     path.write_text(json.dumps(manifest))
     assert read_status(runs, evaluation.key, BYOL.evaluation) == "outdated"
     assert reported(own_checkout) == ("", "outdated")
+
+
+def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Finish) -> None:
+    """Check the figures that read a run's log of metrics or its record, and not the results of its cell."""
+    record = finish(BYOL.subject, output="first")
+    point = {"time_unix_ms": 1, "step": 1, "metrics": {"pretrain.loss": 1.0}}
+    (runs.attempt_folder(record.key) / "spool.jsonl").write_text(json.dumps(point) + "\n")
+
+    def drawn() -> tuple[bool, bool]:
+        store = MemoryStore()
+        sync_runs(runs, store, [record.key])
+        curves = CurveReader(LiveResults(store, runs), [expand_table("5b", "laptop", seeds=1, cell="byol")])
+        return bool(curves.curve("5b", "byol", "pretrain.loss").lines), bool(curves.first_pretraining("5b", "byol"))
+
+    assert drawn() == (True, True)
+    runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))
+    assert drawn() == (False, False)
 
 
 def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Finish) -> None:

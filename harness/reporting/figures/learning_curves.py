@@ -99,9 +99,11 @@ class CurveReader:
         return max((spec.schedule.epochs for spec, _ in self._pretrainings(table, cell).values()), default=None)
 
     def first_pretraining(self, table: str, cell: str) -> tuple[PretrainSpec, Record] | None:
-        """Return the spec and record of the pretraining of a cell's first seed; None if it has no record."""
+        """Return the spec and record of the pretraining of a cell's first seed; None if it is missing or outdated."""
         spec, key = next(iter(self._pretrainings(table, cell).values()), (None, ""))
-        return (spec, record) if spec and (record := self._results.record(key)) else None
+        if spec is None or any(run.state == OUTDATED for run in self._results.find([key]).values()):
+            return None
+        return (spec, record) if (record := self._results.record(key)) else None
 
     def _pretrainings(self, table: str, cell: str) -> dict[int, tuple[PretrainSpec, str]]:
         """Return the spec and key of each pretraining of a cell, by seed."""
