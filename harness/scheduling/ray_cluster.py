@@ -34,6 +34,8 @@ OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs
 class _JobWithoutWorkingFolder(JobConfig):
     """Keeps the driver's working folder off the module path of Ray's workers; Ray adds it, and has no option not to."""
 
+    _py_driver_sys_path: list[str]
+
     def _serialize(self) -> str:
         if not runs_from_working_folder():
             self._py_driver_sys_path = [folder for folder in self._py_driver_sys_path if folder != os.getcwd()]
