@@ -25,7 +25,9 @@ from harness.core.working_folder import hide_working_folder
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
+from harness.reporting.tables.marks import MARKS
 from harness.specs.base import EncoderSpec, subject_key
+from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
@@ -133,7 +135,8 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
     """Return the results and settings of tables, with a row for each seed of each cell.
 
     The columns are `table`, `cell`, `seed`, `state` (done, diverged, failed or pending), `encoder_key` and
-    `evaluation_key`, followed by all metrics and all settings. The settings of evaluations begin with `evaluate.`.
+    `evaluation_key`, a column for each mark such as `collapsed` (True if any metric of the row has the mark), all
+    metrics and all settings. The settings of evaluations begin with `evaluate.`.
     Of a sweep, only the cells whose test results its table shows have test results here.
 
     Args:
@@ -167,13 +170,16 @@ def _cells_with_test_results(expansion: ExpandedTable, collected: Mapping[str, l
 
 
 def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
-    """Return the state, keys and metrics of a seed; a retired run has no metrics."""
+    """Return the state, keys, marks and metrics of a seed; a retired run has no metrics."""
     ended = [run for run in (result.subject, result.evaluation) if run is not None and run.state in FINISHED_STATES]
     metrics = {name: value for run in ended for name, value in run.results.items()}
     if not tested:
         metrics = {name: value for name, value in metrics.items() if name.startswith("pretrain.") or ".valid." in name}
     keys = {"encoder_key": result.subject_key, "evaluation_key": result.evaluation_key}
-    return {"seed": result.seed, "state": result.state, **keys, **metrics}
+    # with five classes or fewer, top-5 accuracy is always trivial, which says nothing about the row
+    scores = [name for name in metrics if name in METRICS and METRICS[name].chance(result.classes) != 100]
+    marks = {mark.name: mark.applies(result, scores) for mark in MARKS}
+    return {"seed": result.seed, "state": result.state, **keys, **marks, **metrics}
 
 
 def _setting_columns(replicate: CellReplicate) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import mean
 
@@ -15,7 +15,9 @@ from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
-from harness.specs.metrics import METRICS, Metric
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.marks import explain_marks, format_marks
+from harness.specs.metrics import METRICS
 from harness.tracking.results_file import ResultsFile
 
 TEXT_COLUMNS, NUMBER_COLUMNS = ["cell", "metric"], ["first", "second", "difference", "90 % interval", "seeds"]
@@ -37,56 +39,59 @@ def compare(first: Path, second: Path, names: Sequence[str], profile: str, out: 
 
 
 def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out: Path | None) -> int:
-    before, after = (_seed_results(ResultsFile(file), names, profile) for file in (first, second))
+    before, after = (_read_numbers(ResultsFile(file), names, profile) for file in (first, second))
     common = [name for name in before if name in after]
     if not common:
         raise ConfigError(f"{first} and {second} have no results in common for these tables at profile {profile}")
     comparison, rows = text_table(TEXT_COLUMNS, NUMBER_COLUMNS), []
     for table, cell, metric in common:
-        values = [list(numbers[table, cell, metric].values()) for numbers in (before, after)]
-        rows.append([f"{table}:{cell}", metric, *_comparison_row(METRICS[metric], *values)])
+        pair = before[table, cell, metric], after[table, cell, metric]
+        rows.append([f"{table}:{cell}", metric, *_comparison_row(*pair)])
         comparison.add_row(*rows[-1])
     print_line(f"first: {first}, second: {second}, difference: second - first")
     print_table(comparison)
+    notes = explain_marks(numbers[name].marks for numbers in (before, after) for name in common)
+    for note in notes:
+        print_line(note)
     if left := len(before.keys() ^ after.keys()):
         print_line(f"{pluralize(left, 'more number')} {'is' if left == 1 else 'are'} in only one of the files")
     if out is not None:
         title = f"first: {first.name}, second: {second.name}, difference: second - first, profile: {profile}"
-        write_user_file(out, _markdown(title, rows).encode(), "name another file with --out")
+        write_user_file(out, _markdown(title, rows, notes).encode(), "name another file with --out")
         print_line(f"written: {out}")
     return 0
 
 
-def _markdown(title: str, rows: Sequence[Sequence[str]]) -> str:
+def _markdown(title: str, rows: Sequence[Sequence[str]], notes: Sequence[str]) -> str:
     rule = ["---"] * len(TEXT_COLUMNS) + ["---:"] * len(NUMBER_COLUMNS)
-    return f"{title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in (TEXT_COLUMNS + NUMBER_COLUMNS, rule, *rows))
+    table = (f"| {' | '.join(row)} |" for row in (TEXT_COLUMNS + NUMBER_COLUMNS, rule, *rows))
+    return "\n".join([title, "", *table, *(f"\n{note}" for note in notes), ""])
 
 
-def _seed_results(
-    results: ResultsFile, names: Sequence[str], profile: str
-) -> dict[tuple[str, str, str], Mapping[int, float]]:
-    """Return the results for each seed, by table, cell and metric, in the order of the tables."""
+def _read_numbers(results: ResultsFile, names: Sequence[str], profile: str) -> dict[tuple[str, str, str], CellNumber]:
+    """Return the numbers that have results, by table, cell and metric, in the order of the tables."""
     selection = parse_table_names(names)
     expansions = expand_tables(selection, profile, None)
     tables = build_tables(read_layouts(selection, expansions), expansions, profile, results, PreparedDatasets())
     return {
-        (table.layout.name, cell, metric): number.values
+        (table.layout.name, cell, metric): number
         for table in tables.values()
         for (cell, metric), number in table.numbers.items()
         if number.values
     }
 
 
-def _comparison_row(metric: Metric, first: Collection[float], second: Collection[float]) -> list[str]:
-    """Return the means, their difference with its interval, and the numbers of seeds, as text."""
+def _comparison_row(first: CellNumber, second: CellNumber) -> list[str]:
+    """Return the means with their marks, their difference with its interval, and the numbers of seeds, as text."""
     from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
 
-    means = mean(first), mean(second)
-    interval = welch_interval(first, second)
+    metric, values = METRICS[first.metric], (first.values.values(), second.values.values())
+    means, interval = [mean(of_file) for of_file in values], welch_interval(*values)
     ends = [metric.format_value(end) for end in interval or ()]
     return [
-        *map(metric.format_value, means),
+        metric.format_value(means[0]) + format_marks(first.marks, first.seeds_required),
+        metric.format_value(means[1]) + format_marks(second.marks, second.seeds_required),
         metric.format_value(means[1] - means[0]),
         f"{ends[0]} to {ends[1]}" if ends else "-",
-        f"{len(first)}, {len(second)}",
+        f"{first.seeds}, {second.seeds}",
     ]

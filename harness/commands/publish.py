@@ -78,7 +78,7 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     layouts = read_layouts(selection, expansions)
     plan = plan_runs(expansions, profile, site, measured=False)
     results, prepared = sync_and_read_results(plan, site), inspect_datasets(layouts, profile, site, None)
-    destination = ReportDestination(out, changed=frozenset(run.key for run in plan.runs if run.other_code))
+    destination = ReportDestination(out)
     render_report(selection, layouts, expansions, profile, results, {}, prepared, destination)
     write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
     card = render_results_card((layouts[table] for table in selection.tables), profile, current_commit(), licence)

@@ -44,12 +44,10 @@ class ReportDestination:
     """The folder to which a report is written, and what its tables say about the origin of their numbers.
 
     origin: a sentence that says where the results come from; empty if they come from runs in HARNESS_HOME.
-    changed: keys of the runs that were computed, at least in part, by code that has changed since then.
     """
 
     folder: Path
     origin: str = ""
-    changed: frozenset[str] = frozenset()
 
 
 def report_folder(name: str) -> Path:
@@ -75,7 +73,7 @@ def render_report_from_home(
         sync_and_read_results(plan, site),
         _running_progress(plan, site),
         prepared,
-        ReportDestination(report_folder(profile), changed=frozenset(run.key for run in plan.runs if run.other_code)),
+        ReportDestination(report_folder(profile)),
     )
     return prepared
 
@@ -121,13 +119,7 @@ def render_report(
     check_report_folders(selection, destination.folder)
     claims = read_claims()
     built = build_tables(layouts, expansions, profile, results, prepared)
-    changed = {expansion.table: _cells_using(expansion, destination.changed) for expansion in expansions}
-    tables = {
-        name: replace(
-            _with_agreement(table, claims), origin=destination.origin, changed_code_cells=changed.get(name, ())
-        )
-        for name, table in built.items()
-    }
+    tables = {name: replace(_with_agreement(table, claims), origin=destination.origin) for name, table in built.items()}
     for table in selection.tables:
         is_sweep = not tables[table].layout.has_paper
         folder = sweep_folder(table) / destination.folder.name if is_sweep else destination.folder
@@ -169,13 +161,6 @@ def build_tables(
         collected = collect_results(expansion, results) if expansion else {}
         tables[table] = build_table(layout, expansion, collected, profile, prepared)
     return tables
-
-
-def _cells_using(expansion: ExpandedTable, runs: frozenset[str]) -> tuple[str, ...]:
-    """Return the ids of the cells that use at least one of the given runs."""
-    return tuple(
-        dict.fromkeys(replicate.cell for replicate in expansion.replicates if not runs.isdisjoint(replicate.keys))
-    )
 
 
 def _with_agreement(table: Table, claims: Sequence[Claim]) -> Table:

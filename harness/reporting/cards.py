@@ -11,6 +11,8 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.page import template_environment
+from harness.reporting.tables.collect import collect_results
+from harness.reporting.tables.marks import MarkCounts, count_marks, explain_marks, format_marks
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
@@ -47,6 +49,10 @@ def render_model_card(
     name = f"{expansion.name}:{replicate.cell}:{replicate.seed}"
     seeds = explain_cell(expansion, replicate.cell, results)["seeds"]
     numbers = {seed["seed"]: _seed_metrics(seed) for seed in seeds}
+    marks = {
+        result.seed: {metric: count_marks([result], {metric} & METRICS.keys()) for metric in numbers[result.seed]}
+        for result in collect_results(expansion, results)[replicate.cell]
+    }
     datasets = list(dict.fromkeys([facts["spec"]["data"]["dataset"], replicate.evaluation.data.dataset]))
     supervised = facts["spec"]["objective"]["name"] == "supervised"
     metadata = {
@@ -55,7 +61,7 @@ def render_model_card(
         "pipeline_tag": "image-feature-extraction",
         "tags": ["supervised-learning" if supervised else "self-supervised-learning", facts["encoder"]],
         "datasets": datasets,
-        "model-index": [{"name": name, "results": _hub_results(replicate, seeds)}],
+        "model-index": [{"name": name, "results": _hub_results(replicate, seeds, marks[replicate.seed])}],
     }
     return _render(
         "model_card.md",
@@ -67,18 +73,27 @@ def render_model_card(
         facts=facts,
         libraries=libraries,
         datasets=datasets,
-        numbers=numbers,
+        numbers={
+            seed: {metric: f"{value:.5g}{format_marks(marks[seed][metric], 1)}" for metric, value in of_seed.items()}
+            for seed, of_seed in numbers.items()
+        },
+        mark_notes=explain_marks((counts for of_seed in marks.values() for counts in of_seed.values()), seeds=""),
         metrics=dict.fromkeys(metric for of_seed in numbers.values() for metric in of_seed),
         settings=_yaml(replicate.settings),
     )
 
 
-def _hub_results(replicate: CellReplicate, seeds: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Return the test results of an encoder in the form that the Hub reads; empty if there are none yet."""
+def _hub_results(
+    replicate: CellReplicate, seeds: Iterable[Mapping[str, Any]], marks: Mapping[str, MarkCounts]
+) -> list[dict[str, Any]]:
+    """Return the test results of an encoder in the form that the Hub reads; empty if there are none yet.
+
+    The Hub shows these results apart from the text of the card, so the name of a metric is followed by its marks.
+    """
     dataset = replicate.evaluation.data.dataset
     (*_, evaluation) = next(seed for seed in seeds if seed["seed"] == replicate.seed)["runs"].values()
     metrics = [
-        {"type": metric.rpartition(".")[2], "name": metric, "value": value}
+        {"type": metric.rpartition(".")[2], "name": ", ".join([metric, *marks[metric]]), "value": value}
         for metric, value in evaluation.get("results", {}).items()
         if metric in METRICS and ".valid." not in metric
     ]

@@ -9,7 +9,9 @@ from typing import Any
 from harness.config.expanded_table import ExpandedTable
 from harness.core.redaction import mask_secrets
 from harness.reporting.tables.collect import collect_results
+from harness.reporting.tables.marks import count_marks
 from harness.specs.base import Spec
+from harness.specs.metrics import METRICS
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.record import Record
 from harness.tracking.results import Results
@@ -20,7 +22,9 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     """Return the specs and runs that produced the numbers of a cell, as data that can be printed as JSON or as text."""
     seeds = []
     for result in collect_results(expansion, results)[cell]:
-        entry: dict[str, Any] = {"seed": result.seed, "state": result.state, "runs": {}}
+        reported = {name for run in (result.subject, result.evaluation) if run for name in run.results}
+        marks = list(count_marks([result], reported & METRICS.keys()))
+        entry: dict[str, Any] = {"seed": result.seed, "state": result.state, "marks": marks, "runs": {}}
         for role, key, stored in (
             ("subject", result.subject_key, result.subject),
             ("evaluation", result.evaluation_key, result.evaluation),
@@ -75,7 +79,7 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
             yield from format_tree(explained[part], 1)
     for seed in explained["seeds"]:
         yield ""
-        yield f"seed {seed['seed']}: {seed['state']}"
+        yield f"seed {seed['seed']}: {', '.join(dict.fromkeys([seed['state'], *seed['marks']]))}"
         for role, run in seed["runs"].items():
             yield f"  {role}"
             yield from format_tree(run, 2)

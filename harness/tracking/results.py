@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
+from harness.tracking.code_digest import code_has_changed
 from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError
@@ -73,6 +74,7 @@ class LiveResults:
         self._store = store
         self._runs = runs
         self._looked_up: dict[str, TrackedRun | None] = dict(known or {})
+        self._changed_code: dict[str, bool] = {}
         self._check = InputCheck(self._looked_up.get, None if runs is None else runs.datasets)
 
     @property
@@ -84,8 +86,17 @@ class LiveResults:
         self._look_up(requested)
         found = {key: stored for key in requested if (stored := self._looked_up[key]) is not None}
         return {
-            key: replace(run, state=OUTDATED) if self._check.is_outdated(run) else run for key, run in found.items()
+            key: replace(run, state=OUTDATED)
+            if self._check.is_outdated(run)
+            else replace(run, changed_code=self._has_changed_code(key))
+            for key, run in found.items()
         }
+
+    def _has_changed_code(self, key: str) -> bool:
+        if key not in self._changed_code:
+            record = self.record(key)
+            self._changed_code[key] = record is not None and code_has_changed(record)
+        return self._changed_code[key]
 
     def _look_up(self, keys: Iterable[str]) -> None:
         """Look up these runs and all runs from which they were made, with one query for each step back."""

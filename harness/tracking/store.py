@@ -37,6 +37,8 @@ class TrackedRun:
     # the digests of what the run was made from, and of what it has made, as in its record
     inputs: dict[str, str] = field(default_factory=dict)
     output: str = ""
+    # True if code that computed the run has changed since; only the record can tell, so `LiveResults` sets it
+    changed_code: bool = False
 
 
 class TrackingStore(Protocol):

@@ -48,12 +48,12 @@ def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixtu
     assert not list(own_checkout.rglob("figure7.svg"))
 
 
-def test_cells_made_by_changed_code_are_named(
+def test_cells_made_by_changed_code_are_marked(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a report names the cells whose runs were made by code that has changed since.
+    """Check that a report marks the cells whose runs were made by code that has changed since.
 
-    A report from a results file with the same runs names the commit of the file instead, and compares no code.
+    A report from a results file with the same runs keeps the mark, and names the commit of the file.
     """
     copy_declarations(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
@@ -73,9 +73,11 @@ def test_cells_made_by_changed_code_are_named(
     for form in ("md", "tex"):
         from_home = (built / "laptop" / f"table5b.{form}").read_text()
         from_file = (built / "laptop-from-results" / f"table5b.{form}").read_text()
-        assert "Computed, at least in part, by code that has changed since then: BYOL." in from_home
+        for text in (from_home, from_file):
+            assert "computed, at least in part, by code that has changed since then." in text
+            marked = [line for line in text.splitlines() if "90.0" in line and ("Δ" in line or "Delta" in line)]
+            assert ["BYOL" in line for line in marked] == [True]
         assert "Our numbers come from results.json, written at commit c0ffee." in from_file
-        assert "code that has changed" not in from_file
 
 
 @pytest.mark.usefixtures("own_checkout")

@@ -15,10 +15,11 @@ from matplotlib.figure import Figure
 from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, render_images
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
-CSV_COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", "collapsed")
+CSV_COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", *MARK_COLUMNS)
 MIN_HEIGHT_IN = 3.6
 ROW_HEIGHT_IN = 0.14  # the height of a table in the ranking
 # where the ranking shows the marker of each table, to the left of the lowest possible correlation
@@ -56,7 +57,7 @@ def comparable_numbers(table: Table) -> list[tuple[CellNumber, float, PaperNumbe
 
 
 def _render_csv(tables: Sequence[Table]) -> str:
-    """Return the points of the figure as CSV; `collapsed` is the number of seeds that collapsed."""
+    """Return the points of the figure as CSV; the last columns count the seeds with each mark."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(CSV_COLUMNS)
@@ -64,7 +65,7 @@ def _render_csv(tables: Sequence[Table]) -> str:
         for number, ours, paper in comparable_numbers(table):
             values = (ours, number.half_range, paper.mean, paper.half_range)
             numbers = ["" if value is None else f"{value:.12g}" for value in values]
-            writer.writerow([table.layout.table, number.cell, number.metric, *numbers, number.collapsed])
+            writer.writerow([table.layout.table, number.cell, number.metric, *numbers, *mark_fields(number.marks)])
     return out.getvalue()
 
 
@@ -84,14 +85,14 @@ def _draw(tables: Sequence[Table]) -> Figure:
 
 
 def _draw_points(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str, Any]]) -> None:
-    """Draw a point for each number, with lines for the half-ranges; points with collapsed seeds are hollow."""
+    """Draw a point for each number, with lines for the half-ranges; numbers with a mark are hollow."""
     axes.plot([0, 100], [0, 100], color=GREY, linewidth=0.6, linestyle=":")
     for table, style in zip(tables, styles, strict=True):
-        for collapsed in (False, True):  # a call for each point would take seconds
+        for marked in (False, True):  # a call for each point would take seconds
             points = [
                 (paper.mean, ours, number.half_range or 0.0, paper.half_range or 0.0)
                 for number, ours, paper in comparable_numbers(table)
-                if bool(number.collapsed) == collapsed
+                if bool(number.marks) == marked
             ]
             if not points:
                 continue
@@ -105,11 +106,11 @@ def _draw_points(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str,
                 elinewidth=0.6,
                 markersize=4,
                 markeredgewidth=0.8,
-                markerfacecolor="white" if collapsed else style["color"],
+                markerfacecolor="white" if marked else style["color"],
                 **style,
             )
     axes.set(xlim=(-2, 102), ylim=(-2, 102), aspect="equal", anchor="N", xlabel="Paper (%)", ylabel="Ours (%)")
-    axes.set_title("All numbers (hollow: collapsed; dotted: equal)", loc="left")
+    axes.set_title("All numbers (hollow: marked in its table; dotted: equal)", loc="left")
     axes.grid(True)
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from harness.reporting.figures.figure_data import DataPoint, FigureData, PanelData, Trace
@@ -11,6 +12,7 @@ from harness.reporting.figures.missing import summarise_missing
 from harness.reporting.figures.rings import build_rings
 from harness.reporting.layouts.figure_layout import CurveLayout, FigureLayout, PanelLayout, PointLayout, SeriesLayout
 from harness.reporting.tables.footer import describe_replaced_settings, equal_cell_notes
+from harness.reporting.tables.marks import used_marks
 from harness.reporting.tables.row_labels import all_replacements
 from harness.reporting.tables.table import Side, Table
 
@@ -33,22 +35,23 @@ def build_figure(figure: FigureLayout, tables: Mapping[str, Table], curves: Curv
     subtitle = " ".join((subtitle, *dict.fromkeys(table.origin for table in used_tables if table.origin)))
     footnotes = (
         summarise_missing(panels),
-        _unrecorded_note(figure, tables),
+        *_mark_notes(panels, tables),
         *_profile_notes(figure, tables),
         *figure.notes,
     )
     return FigureData(figure, subtitle, panels, tuple(filter(None, footnotes)))
 
 
-def _unrecorded_note(figure: FigureLayout, tables: Mapping[str, Table]) -> str:
-    """Return a note on numbers that were found in MLflow but may not come from a run, or an empty text."""
-    names = dict.fromkeys(
-        tables[reference.table].layout.cell_names()[reference.cell]
-        for reference in figure.cell_references()
-        if (number := tables[reference.table].numbers.get((reference.cell, reference.metric or "")))
-        and number.unrecorded
-    )
-    return f"Found in MLflow, but nothing shows that a run recorded them: {'; '.join(names)}." if names else ""
+def _mark_notes(panels: Sequence[PanelData], tables: Mapping[str, Table]) -> Iterator[str]:
+    """Yield a note for each mark, which names the cells whose drawn values have it."""
+    traces = (trace for panel in panels for trace in panel.traces if trace.side == "ours")
+    points = [point for trace in traces for point in trace.points if point.y is not None]
+    names = {name: table.layout.cell_names() for name, table in tables.items()}
+    for mark in used_marks(point.marks for point in points):
+        marked = [point for point in points if mark.name in point.marks]
+        cells = dict.fromkeys(names[point.table].get(point.cell, point.cell) for point in marked)
+        which = "All our values" if len(marked) == len(points) else "; ".join(cells)
+        yield f"{which}: {mark.explain('in at least one seed')}."
 
 
 def _profile_notes(figure: FigureLayout, tables: Mapping[str, Table]) -> Iterator[str]:
@@ -88,7 +91,7 @@ class _PanelBuilder:
         for side in _SIDES:
             points = [self._point(side, point_layout, series) for point_layout in series.points]
             if series.against is not None:
-                baseline = self._point(side, PointLayout(x=0, cell=series.against), series).y
+                baseline = self._point(side, PointLayout(x=0, cell=series.against), series)
                 points = [_minus_baseline(point, baseline) for point in points]
             yield Trace(series.label, side, "points", self._styles[series.label], tuple(points))
 
@@ -107,7 +110,8 @@ class _PanelBuilder:
         style = self._styles[layout.label]
         curve = self._curves.curve(layout.table, layout.cell, layout.metric)
         origin = DataPoint(x=0.0, table=layout.table, cell=layout.cell, metric=layout.metric)
-        known = replace(origin, status=_status(curve), run_keys=tuple(curve.run_keys.values()))
+        marks = self._curves.marks(layout.table, layout.cell)
+        known = replace(origin, status=_status(curve), run_keys=tuple(curve.run_keys.values()), marks=marks)
         spread = [
             replace(known, x=summary.epoch, y=summary.mean, low=summary.low, high=summary.high)
             for summary in curve.epoch_summaries()
@@ -135,7 +139,7 @@ def _point_from_table(side: Side, x: float, table: Table, cell: str, metric: str
     number = table.numbers.get((cell, metric))
     if number is None:  # the user has not requested this cell
         return replace(origin, status="pending")
-    known = replace(origin, status=number.status, run_keys=number.run_keys)
+    known = replace(origin, status=number.status, run_keys=number.run_keys, marks=number.marks)
     return known if number.ours is None else _with_range(known, number.ours, number.half_range)
 
 
@@ -145,12 +149,12 @@ def _with_range(point: DataPoint, mean: float, half_range: float | None) -> Data
     return replace(point, y=mean, low=mean - half_range, high=mean + half_range)
 
 
-def _minus_baseline(point: DataPoint, baseline: float | None) -> DataPoint:
-    """Return a point whose value is the difference from `baseline`; if `baseline` is None, the value is missing."""
-    if baseline is None:
+def _minus_baseline(point: DataPoint, baseline: DataPoint) -> DataPoint:
+    """Return a point whose value is the difference from `baseline`, with the marks of both."""
+    if baseline.y is None:
         return replace(point, y=None, low=None, high=None, status="pending" if point.y is not None else point.status)
-    y, low, high = (None if value is None else value - baseline for value in (point.y, point.low, point.high))
-    return replace(point, y=y, low=low, high=high)
+    y, low, high = (None if value is None else value - baseline.y for value in (point.y, point.low, point.high))
+    return replace(point, y=y, low=low, high=high, marks=Counter(point.marks) | Counter(baseline.marks))
 
 
 def _status(curve: LearningCurve) -> str:

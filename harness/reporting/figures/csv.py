@@ -6,15 +6,16 @@ import csv
 import io
 
 from harness.reporting.figures.figure_data import FigureData
+from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
 
 _ORIGIN_COLUMNS = ("figure", "panel", "series", "of", "form", "table", "cell", "metric")
-CSV_COLUMNS = (*_ORIGIN_COLUMNS, "x", "y", "low", "high", "status", "run_keys")
+CSV_COLUMNS = (*_ORIGIN_COLUMNS, "x", "y", "low", "high", "status", "run_keys", *MARK_COLUMNS)
 
 
 def render_figure_csv(figure: FigureData) -> str:
     """Return the values of a figure as CSV with one row for each value.
 
-    If a value is missing, its field `y` is empty.
+    If a value is missing, its field `y` is empty. The last columns count the seeds with each mark.
     """
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
@@ -28,5 +29,5 @@ def render_figure_csv(figure: FigureData) -> str:
                 ]
                 origin = [point.table, point.cell, point.metric]
                 row = [figure.layout.figure, title, trace.series, trace.side, trace.form, *origin, *numbers]
-                writer.writerow([*row, point.status, " ".join(point.run_keys)])
+                writer.writerow([*row, point.status, " ".join(point.run_keys), *mark_fields(point.marks)])
     return out.getvalue()

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from harness.reporting.layouts.figure_layout import FigureLayout, PanelLayout, PointLayout, SeriesStyle
+from harness.reporting.tables.marks import MarkCounts
 from harness.reporting.tables.table import Side
 
 
@@ -29,6 +30,7 @@ class DataPoint:
     metric: str = ""
     status: str = ""
     run_keys: tuple[str, ...] = ()
+    marks: MarkCounts = field(default_factory=dict)
     layout: PointLayout | None = None
 
 

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from harness.config.expanded_table import ExpandedTable
+from harness.reporting.tables.collect import collect_results
+from harness.reporting.tables.marks import MarkCounts, count_marks
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import OUTDATED
@@ -93,6 +95,12 @@ class CurveReader:
             states={seed: stored[key].state if key in stored else "pending" for seed, (_, key) in pretrainings.items()},
             run_keys={seed: key for seed, (_, key) in pretrainings.items()},
         )
+
+    def marks(self, table: str, cell: str) -> MarkCounts:
+        """Return the marks of the runs of a cell, without those that concern a score."""
+        if table not in self._expansions:
+            return {}
+        return count_marks(collect_results(self._expansions[table], self._results).get(cell, []), ())
 
     def epochs(self, table: str, cell: str) -> int | None:
         """Return the number of epochs of a cell's pretraining at this profile; None if the cell has no pretraining."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from functools import partial
 from itertools import accumulate
 
@@ -11,9 +12,11 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
+from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
 from harness.reporting.figures.style import DPI, LOG_AXIS_RATIO, PAGE_WIDTH_IN, PALETTE, PANEL_HEIGHT_IN, render_images
 from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
 from harness.reporting.layouts.table_layout import Row
+from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
@@ -22,21 +25,28 @@ STOPPED_GREY = "0.8"  # the grey of trainings that were stopped
 
 def render_search_figure(table: Table, layout: SweepLayout) -> dict[str, bytes]:
     """Return the figure of a search as SVG and PNG, by the endings of the file names; nothing without any result."""
-    scores = {cell: number.ours for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
+    by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
     rows = sorted(layout.rows, key=lambda row: int(str(row[TRIAL_COLUMN])))
+    scores = {cell: number.ours for cell, number in by_cell.items()}
     scored_rows = [(row, scores.get(str(row["cell"]))) for row in rows]
+    by_trial = {int(str(row[TRIAL_COLUMN])): by_cell[str(row["cell"])] for row in rows if row["cell"] in by_cell}
     return (
-        render_images(partial(_draw_search, layout, scored_rows), layout.name)
+        render_images(partial(_draw_search, layout, scored_rows, by_trial), layout.name)
         if any(score is not None for _, score in scored_rows)
         else {}
     )
 
 
-def _draw_search(layout: SweepLayout, scored_rows: list[tuple[Row, float | None]]) -> Figure:
+def _draw_search(
+    layout: SweepLayout, scored_rows: list[tuple[Row, float | None]], by_trial: Mapping[int, CellNumber]
+) -> Figure:
     figure = Figure(figsize=(PAGE_WIDTH_IN, PANEL_HEIGHT_IN), dpi=DPI, layout="constrained")
     FigureCanvasAgg(figure)
     left, right = figure.subplots(1, 2, width_ratios=(1, 2))
     _draw_best_so_far(left, scored_rows)
+    for trial, number in by_trial.items():
+        draw_marks(left, trial, number)
+    draw_mark_notes(figure, by_trial.values())
     left.set(xlabel="Trial", ylabel=METRICS[layout.held_out_metric].title)
     _draw_parallel_coordinates(right, layout, scored_rows)
     return figure

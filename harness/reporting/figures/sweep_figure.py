@@ -10,6 +10,7 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
+from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
 from harness.reporting.figures.search_figure import render_search_figure
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
@@ -24,6 +25,7 @@ from harness.reporting.figures.style import (
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.layouts.table_layout import LabelValue
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.marks import format_marks
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
@@ -58,6 +60,7 @@ def _draw(layout: SweepLayout, values: dict[str, list[LabelValue]], numbers: lis
         layout="constrained",
     )
     FigureCanvasAgg(figure)
+    draw_mark_notes(figure, numbers)
     title = METRICS[layout.metrics[0]].title
     if len(values) == 2:
         _draw_heat_map(figure.subplots(), layout, values, numbers)
@@ -87,6 +90,7 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], s
     axes.plot(list(means), list(means.values()), color=PALETTE[0], marker="o", markersize=4, zorder=3)
     for x, number in points:
         assert number.ours is not None, "`points` contains only cells with a result"
+        draw_marks(axes, x, number)
         if not single:
             axes.plot([x], [number.ours], "o", color=GREY, markersize=2)
         elif number.half_range:
@@ -110,14 +114,11 @@ def _draw_heat_map(
             matrix[rows.index(y)][columns.index(x)] = number.ours
     image = axes.imshow(matrix, cmap="Blues", aspect="auto", origin="lower")
     low, high = image.get_clim()
-    metric = METRICS[layout.metrics[0]]
-    for y, line in enumerate(matrix):
-        for x, value in enumerate(line):
-            if not math.isnan(value):
-                dark = value > (low + high) / 2
-                axes.text(
-                    x, y, metric.format_value(value), ha="center", va="center", color="white" if dark else "black"
-                )
+    for y, x, number in zip(down, along, numbers, strict=True):
+        if number.ours is not None:
+            text = METRICS[number.metric].format_value(number.ours) + format_marks(number.marks, number.seeds_required)
+            colour = "white" if number.ours > (low + high) / 2 else "black"
+            axes.text(columns.index(x), rows.index(y), text, ha="center", va="center", color=colour)
     axes.set_xticks(range(len(columns)), [str(tick) for tick in columns])
     axes.set_yticks(range(len(rows)), [str(tick) for tick in rows])
     axes.set(xlabel=layout.columns[second], ylabel=layout.columns[first])

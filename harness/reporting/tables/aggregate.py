@@ -11,6 +11,7 @@ from typing import Literal
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.collect import SeedResult
 from harness.reporting.tables.equivalence import Verdict
+from harness.reporting.tables.marks import MarkCounts, count_marks
 
 NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "quoted"]
 
@@ -30,19 +31,24 @@ class CellNumber:
     seeds_required: int
     paper: PaperNumber | None
     status: NumberStatus
-    collapsed: int  # number of seeds for which the diagnostics detected a collapse
-    diverged: int  # number of seeds whose run diverged; their result is the score of random guessing
     run_keys: tuple[str, ...]
     # for each seed, all settings that affect the runs; equal for two cells that differ only in settings without effect
     condition: tuple[object, ...] = ()
     values: Mapping[int, float] = field(default_factory=dict)  # our result for each seed
-    not_finite: int = 0  # number of seeds whose result is NaN or infinite; they count as failed
-    unrecorded: int = 0  # number of seeds whose result in MLflow differs from the result that the run recorded
+    marks: MarkCounts = field(default_factory=dict)
     at_paper_scale: bool = False
     stand_in: bool = False
     # the verdict is None if data or scale differ from the paper's, or if a seed has no result yet
     verdict: Verdict | None = None
     commands: tuple[str, ...] = ()  # the commands that prepare missing datasets
+
+    @property
+    def collapsed(self) -> int:
+        return self.marks.get("collapsed", 0)
+
+    @property
+    def diverged(self) -> int:
+        return self.marks.get("diverged", 0)
 
     @property
     def delta(self) -> float | None:
@@ -66,12 +72,9 @@ def aggregate_seeds(cell: str, metric: str, results: list[SeedResult], paper: Pa
         seeds_required=len(results),
         paper=paper,
         status=_status(states),
-        collapsed=sum(result.collapsed for result in results),
-        diverged=states.count("diverged"),
         run_keys=tuple(result.evaluation_key for result in results),
         values=values,
-        not_finite=states.count("not finite"),
-        unrecorded=sum(result.seed in values and not result.intact for result in results),
+        marks=count_marks(results, [metric]),
     )
 
 

@@ -25,7 +25,7 @@ def _number_without_runs(
     cell: str, metric: str, paper: PaperNumber | None, status: NumberStatus, ours: float | None
 ) -> CellNumber:
     """Return a number that does not come from a run, such as a number that the paper quotes from other work."""
-    return CellNumber(cell, metric, ours, None, 0, 0, paper, status, collapsed=0, diverged=0, run_keys=())
+    return CellNumber(cell, metric, ours, None, 0, 0, paper, status, run_keys=())
 
 
 def build_table(
@@ -133,7 +133,7 @@ def _number_from_runs(
 def _verdict(number: CellNumber) -> Verdict | None:
     if number.paper is None or number.seeds < number.seeds_required or METRICS[number.metric].unit != "percent":
         return None
-    if number.stand_in or number.unrecorded or not number.at_paper_scale:
+    if number.stand_in or "unrecorded" in number.marks or not number.at_paper_scale:
         return None
     return judge_equivalence(list(number.values.values()), number.paper)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 
+from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
 from harness.reporting.tables.row_labels import all_replacements
 from harness.reporting.tables.table import Table
 
@@ -23,7 +24,7 @@ CSV_COLUMNS = (
     "run_keys",
     "replaced",
     "equal_to",
-    "unrecorded",
+    *MARK_COLUMNS,
 )
 
 
@@ -32,8 +33,7 @@ def render_csv(table: Table) -> str:
 
     Values have twelve significant digits, because further digits are noise. The column `replaced` lists the settings
     that the profile changed. `equal_to` lists the other cells whose runs have the same settings as this cell's runs,
-    except for settings without effect. `unrecorded` is the number of seeds whose value may have been changed in MLflow
-    by hand.
+    except for settings without effect. The last columns count the seeds with each mark.
     """
     equal = {
         cell: [other for other in cells if other != cell] for cells in table.same_condition_cells for cell in cells
@@ -59,7 +59,7 @@ def render_csv(table: Table) -> str:
                 " ".join(number.run_keys),
                 "; ".join(f"{setting}={value}" for setting, value in all_replacements(table, number.cell)),
                 " ".join(equal.get(number.cell, ())),
-                number.unrecorded or "",
+                *mark_fields(number.marks),
             ]
         )
     return out.getvalue()

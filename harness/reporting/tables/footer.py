@@ -6,19 +6,12 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, get_args
 
-from harness.config.cells import UNTRAINED_CELL
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.equivalence import VerdictName
-from harness.reporting.tables.number_text import (
-    COLLAPSED_MARK,
-    DIVERGED_MARK,
-    MAX_HIDDEN_HALF_RANGE,
-    NOT_FINITE_MARK,
-    UNRECORDED_MARK,
-    format_our_number,
-)
+from harness.reporting.tables.marks import explain_marks
+from harness.reporting.tables.number_text import MAX_HIDDEN_HALF_RANGE, format_our_number
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
@@ -34,11 +27,10 @@ def footer_lines(table: Table) -> list[str]:
         f"Profile {table.profile}." + f" Paper: {table.layout.source}." * table.layout.shows_paper,
         *_sweep_notes(table),
         *([table.origin] if table.origin else []),
-        *_changed_code_notes(table),
         *_data_and_settings_notes(table),
         *_tuning_notes(table),
         *([f"Our numbers use {table.fewer_seeds[0]} of {table.fewer_seeds[1]} seeds."] if table.fewer_seeds else []),
-        *_mark_notes(table),
+        *explain_marks(number.marks for number in (*table.numbers.values(), *table.untrained.values())),
         *_reading_notes(table),
         *_verdict_notes(table),
         *_agreement_notes(table),
@@ -61,19 +53,6 @@ def _sweep_notes(table: Table) -> Iterator[str]:
     if hidden:
         when = "" if len(hidden) < len(table.cells) else ", as soon as every cell has its held-out score"
         yield f"Sorted by the score on held-out training images; only the best cell shows its test result{when}."
-
-
-def _changed_code_notes(table: Table) -> Iterator[str]:
-    """Yield a note that names the cells whose results might be different with the current code."""
-    if table.changed_code_cells:
-        untrained = ["the untrained encoder"] if UNTRAINED_CELL in table.changed_code_cells else []
-        every = set(table.changed_code_cells) >= set(table.cells)
-        cells = (
-            "every cell"
-            if every
-            else _join_names([*table.layout.short_names(table.changed_code_cells), *untrained], "; ")
-        )
-        yield f"Computed, at least in part, by code that has changed since then: {cells}."
 
 
 def _data_and_settings_notes(table: Table) -> Iterator[str]:
@@ -138,27 +117,6 @@ def _join_names(names: Sequence[str], separator: str) -> str:
     """Return a text with the first MAX_LISTED_NAMES names and the number of the remaining ones."""
     remaining = len(names) - MAX_LISTED_NAMES
     return separator.join([*names[:MAX_LISTED_NAMES], *([f"{remaining} more"] if remaining > 0 else [])])
-
-
-def _mark_notes(table: Table) -> Iterator[str]:
-    numbers = table.numbers.values()
-    if any(number.collapsed for number in numbers):
-        yield f"{COLLAPSED_MARK} collapsed in every seed, or in the fraction of seeds shown."
-    if any(number.diverged for number in numbers):
-        yield (
-            f"{DIVERGED_MARK} diverged in every seed, or in the fraction of seeds shown; "
-            "such a seed counts as chance level."
-        )
-    if any(number.not_finite for number in numbers):
-        yield (
-            f"{NOT_FINITE_MARK} NaN or infinite in every seed, or in the fraction of seeds shown; "
-            "such a seed counts as failed."
-        )
-    if any(number.unrecorded for number in numbers):
-        yield (
-            f"{UNRECORDED_MARK} found in MLflow, but nothing shows that a run recorded it: it was edited there, "
-            "logged by hand, or sent by an earlier version."
-        )
 
 
 def _reading_notes(table: Table) -> Iterator[str]:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from itertools import groupby
 
 from harness.reporting.tables.footer import footer_lines
-from harness.reporting.tables.number_text import COLLAPSED_MARK, DIVERGED_MARK, NOT_FINITE_MARK, UNRECORDED_MARK
+from harness.reporting.tables.marks import MARKS
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.text_table import TextCell, TextTable, build_text_table
 
@@ -84,7 +84,7 @@ def _body_lines(text_table: TextTable, separate_groups: bool) -> Iterator[str]:
 def _latex_cell(cell: TextCell) -> str:
     """Return the text of a cell; a mark such as † takes no space, so that the numbers of a column stay aligned."""
     text = escape_latex(cell.text) if cell.rows else ""
-    if cell.text[-2:-1] == " " and cell.text[-1] in (COLLAPSED_MARK, DIVERGED_MARK, NOT_FINITE_MARK, UNRECORDED_MARK):
+    if cell.text[-2:-1] == " " and cell.text[-1] in (mark.symbol for mark in MARKS):
         text = f"{escape_latex(cell.text[:-2])}\\rlap{{ {escape_latex(cell.text[-1])}}}"
     return f"\\textbf{{{text}}}" if cell.bold else text
 
@@ -109,10 +109,7 @@ _ESCAPES = {
     "\u00d7": "$\\times$",
     "²": "$^2$",
     "³": "$^3$",
-    "†": "$\\dagger$",
-    "‡": "$\\ddagger$",
-    "§": "\\S{}",
-    "¶": "\\P{}",
+    **{mark.symbol: mark.latex for mark in MARKS},
     "◊": "$\\Diamond$",
     "β": "$\\beta$",
     "λ": "$\\lambda$",

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.marks import format_marks
 from harness.specs.metrics import METRICS
 
 MAX_HIDDEN_HALF_RANGE = 0.25  # half-ranges up to 0.25 points are not printed, as in the paper
-COLLAPSED_MARK = "†"
-DIVERGED_MARK = "‡"
-NOT_FINITE_MARK = "§"
-UNRECORDED_MARK = "¶"
 MISSING_TEXT = "--"
 
 
@@ -21,16 +18,7 @@ def format_our_number(number: CellNumber) -> str:
     largest_hidden = MAX_HIDDEN_HALF_RANGE if metric.unit == "percent" else 0.0
     if number.half_range is not None and number.half_range > largest_hidden:
         text += f" ± {metric.format_value(number.half_range)}"
-    collapsed = number.collapsed if number.ours is not None else 0
-    for mark, seeds in (
-        (COLLAPSED_MARK, collapsed),
-        (DIVERGED_MARK, number.diverged),
-        (NOT_FINITE_MARK, number.not_finite),
-        (UNRECORDED_MARK, number.unrecorded),
-    ):
-        if seeds:
-            text += f" {mark}" if seeds == number.seeds_required else f" {mark} {seeds}/{number.seeds_required}"
-    return text
+    return text + format_marks(number.marks, number.seeds_required, has_value=number.ours is not None)
 
 
 def format_paper_number(number: CellNumber) -> str:

@@ -32,7 +32,6 @@ class Table:
         fewer_seeds: the number of requested seeds and the number of declared seeds; None if all declared seeds were
             requested.
         origin: a sentence that says where our numbers come from, if they do not come from the runs in HARNESS_HOME.
-        changed_code_cells: the cells with at least one run that was executed by an earlier version of its code.
         agreements: how similar our order of the rows is to the paper's, for each metric.
         claim_counts: how many of the papers' claims about this table alone hold, fail, and are undecided.
         tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
@@ -53,7 +52,6 @@ class Table:
     same_condition_cells: Sequence[tuple[str, ...]] = ()
     fewer_seeds: tuple[int, int] | None = None
     origin: str = ""
-    changed_code_cells: tuple[str, ...] = ()
     agreements: tuple[RankAgreement, ...] = ()
     claim_counts: tuple[int, int, int] = (0, 0, 0)
     tuned_on: tuple[str, ...] | None = None

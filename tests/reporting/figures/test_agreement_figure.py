@@ -40,7 +40,7 @@ def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:
         row = expected[point["table"], point["cell"], point["metric"]]
         for name in ("ours", "ours_half_range", "paper", "paper_half_range"):
             assert (float(point[name] or -1)) == pytest.approx(float(row[name] or -1), rel=1e-11)
-    assert {point["cell"] for point in points if point["table"] == "5b" and int(point["collapsed"])} == {
+    assert {point["cell"] for point in points if point["table"] == "5b" and point["collapsed"]} == {
         number.cell for table in tables if table.layout.table == "5b" for number in table.numbers.values()
         if number.collapsed and number.ours is not None
     }  # fmt: skip

@@ -208,12 +208,12 @@ def test_a_footnote_names_numbers_that_no_run_recorded() -> None:
     tables, curves = figure_inputs(["1"])
     cell = next(one for one in read_figure_layout("1")[0].cell_references() if one.metric == TOP1)
     table = tables[cell.table]
-    forged = replace(table.numbers[cell.cell, TOP1], unrecorded=1)
-    told = "Found in MLflow, but nothing shows that a run recorded them: "
+    forged = replace(table.numbers[cell.cell, TOP1], marks={"unrecorded": 1})
     before = build_figure(read_figure_layout("1")[0], tables, curves).footnotes
     tables[cell.table] = replace(table, numbers={**table.numbers, (cell.cell, TOP1): forged})
     after = build_figure(read_figure_layout("1")[0], tables, curves).footnotes
-    assert set(after) - set(before) == {f"{told}{table.layout.cell_names()[cell.cell]}."}
+    (note,) = set(after) - set(before)
+    assert note.startswith(f"{table.layout.cell_names()[cell.cell]}: found in MLflow, but nothing shows that a run")
 
 
 def test_footnotes_name_replaced_settings_and_equal_points() -> None:
@@ -246,3 +246,20 @@ def test_the_csv_has_a_row_for_each_mark(figure: str) -> None:
             assert mark.status == ("partial" if lacks_a_seed else "complete")
         if trace.side == "paper":
             assert row["run_keys"] == row["status"] == ""
+
+
+def test_a_difference_has_the_marks_of_its_baseline() -> None:
+    """Check that the CSV file and the notes of Figure 3a show a mark of the cell that is subtracted from the others."""
+    (tables, curves), layout = figure_inputs(["3a"]), read_figure_layout("3a")[0]
+    series = layout.panels[0].series[0]
+    assert series.against is not None
+    table, baseline = tables[series.table], (series.against, series.metric)
+    marked = replace(table.numbers[baseline], marks={"diverged": 1})
+    tables[series.table] = replace(table, numbers={**table.numbers, baseline: marked})
+    figure = build_figure(layout, tables, curves)
+    rows = [row for row in csv.DictReader(io.StringIO(render_figure_csv(figure))) if row["y"]]
+    assert {(row["series"] == series.label and row["of"] == "ours", row["diverged"]) for row in rows} == {
+        (True, "1"),
+        (False, ""),
+    }
+    assert sum("diverged in at least one seed" in note for note in figure.footnotes) == 1

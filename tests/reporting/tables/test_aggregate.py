@@ -92,9 +92,9 @@ def test_a_seed_without_a_finite_number_is_left_out(value: float | None) -> None
     """Check that a seed without a finite number is left out of the mean and makes the cell `failed`."""
     number = aggregate_seeds("c", TOP1, [_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
     assert (number.ours, number.half_range, number.values) == (70.5, 0.5, {0: 70.0, 2: 71.0})
-    assert (number.status, number.seeds, number.seeds_required, number.not_finite) == ("failed", 2, 3, 1)
+    assert (number.status, number.seeds, number.seeds_required, number.marks["not_finite"]) == ("failed", 2, 3, 1)
     alone = aggregate_seeds("c", TOP1, [_seed("done", "done", value)], PaperNumber(mean=72.5))
-    assert (alone.ours, alone.half_range, alone.delta, alone.status, alone.not_finite) == (
+    assert (alone.ours, alone.half_range, alone.delta, alone.status, alone.marks["not_finite"]) == (
         None,
         None,
         None,

@@ -16,7 +16,7 @@ from harness.reporting.tables.table import Table
 Build = Callable[..., Table]
 COLUMNS = (
     "table,cell,metric,ours,ours_half_range,seeds,paper,paper_half_range,delta,status,verdict,run_keys,"
-    "replaced,equal_to,unrecorded"  # other formats show these three columns as marks or notes
+    "replaced,equal_to,collapsed,diverged,not_finite,unrecorded,trivial,grid_edge,changed_code"
 )
 
 
@@ -71,7 +71,7 @@ def test_numbers_that_no_run_recorded(table: Build) -> None:
     """Check the column `unrecorded`, which counts the seeds whose result in MLflow may not come from a run."""
     made = table()
     (cell, number), *_ = made.numbers.items()
-    forged = replace(made, numbers={**made.numbers, cell: replace(number, unrecorded=2)})
+    forged = replace(made, numbers={**made.numbers, cell: replace(number, marks={"unrecorded": 2})})
     assert [row["unrecorded"] for row in _rows(forged)] == ["2", *[""] * (len(made.numbers) - 1)]
 
 

@@ -96,7 +96,7 @@ def test_a_number_that_no_run_recorded(table: Build) -> None:
     """Check that a number from MLflow is marked if nothing shows that a run recorded it."""
     made = table()
     cell = next(where for where, number in made.numbers.items() if number.status == "complete")
-    forged = replace(made.numbers[cell], unrecorded=1)
+    forged = replace(made.numbers[cell], marks={"unrecorded": 1})
     lines = footer_lines(replace(made, numbers={**made.numbers, cell: forged}))
     assert [line[0] for line in lines if "nothing shows that a run recorded it" in line] == ["¶"]
     assert format_our_number(forged).endswith(" ¶ 1/3")
@@ -108,12 +108,3 @@ def test_claims_are_counted_even_if_all_are_undecided(table: Build) -> None:
     told = "The papers' claims about this table: 0 hold, 0 fail, 4 undecided."
     assert told in footer_lines(replace(table(), claim_counts=(0, 0, 4)))
     assert not any("claims about this table" in line for line in footer_lines(table()))
-
-
-def test_cells_made_by_changed_code_are_listed(table: Build) -> None:
-    """Check that the text below a table lists the cells whose runs used code that has changed since then."""
-    made = table()
-    told = "Computed, at least in part, by code that has changed since then: "
-    assert f"{told}BYOL; SimCLR." in footer_lines(replace(made, changed_code_cells=("byol", "simclr")))
-    assert f"{told}every cell." in footer_lines(replace(made, changed_code_cells=made.cells))
-    assert not any(line.startswith(told) for line in footer_lines(made))

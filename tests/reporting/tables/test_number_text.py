@@ -14,7 +14,7 @@ TOP1 = "linear_imagenet.top1"
 
 
 def _number(ours: float | None, half: float | None = None, metric: str = TOP1, **rest: object) -> CellNumber:
-    number = CellNumber("c", metric, ours, half, 3, 3, None, "complete", collapsed=0, diverged=0, run_keys=())
+    number = CellNumber("c", metric, ours, half, 3, 3, None, "complete", run_keys=())
     return replace(number, **rest)  # type: ignore[arg-type]
 
 
@@ -27,12 +27,12 @@ def _number(ours: float | None, half: float | None = None, metric: str = TOP1, *
         (_number(-2.071, 0.0004, "pretrain.uniform"), "-2.07 ± 0.0004"),
         (_number(1.94e-10, None, "pretrain.align"), "1.94e-10"),
         (_number(1281167.0, None, "split.train"), "1281167"),
-        (_number(0.2, collapsed=3), "0.2 †"),
-        (_number(0.2, collapsed=1, diverged=2), "0.2 † 1/3 ‡ 2/3"),
-        (_number(71.0, not_finite=1), "71.0 § 1/3"),
-        (_number(None, not_finite=3), "-- §"),
-        (_number(None, collapsed=1), "--"),
-        (_number(None, diverged=3, metric="transfer.map11"), "-- ‡"),
+        (_number(0.2, marks={"collapsed": 3}), "0.2 †"),
+        (_number(0.2, marks={"collapsed": 1, "diverged": 2}), "0.2 † 1/3 ‡ 2/3"),
+        (_number(71.0, marks={"not_finite": 1}), "71.0 § 1/3"),
+        (_number(None, marks={"not_finite": 3}), "-- §"),
+        (_number(None, marks={"collapsed": 1}), "--"),
+        (_number(None, marks={"diverged": 3}, metric="transfer.map11"), "-- ‡"),
         (_number(None, status="quoted"), ""),
     ],
 )

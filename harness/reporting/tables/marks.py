@@ -1,0 +1,137 @@
+"""List the marks of a number: all reasons not to take it at face value.
+
+Every output takes its marks from `MARKS`: tables in all formats, figures, `harness compare`, `harness explain`,
+`harness.results` and model cards. A mark that is added to this list appears in all of them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from harness.reporting.tables.collect import PRETRAIN_METRIC_PREFIX, SeedResult
+from harness.specs.metrics import GRID_EDGE_FLAG, trivial_flag
+from harness.tracking.record import FINISHED_STATES
+
+MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its name; marks that no seed has are left out
+
+
+@dataclass(frozen=True)
+class Mark:
+    """A reason not to take a number at face value.
+
+    Attributes:
+        name: the name of the mark's column in CSV files and in `harness.results`.
+        meaning: what the mark says; `{seeds}` stands for words that say to which seeds it applies.
+        applies: whether a seed has the mark for any of the given metrics.
+        explains_absence: whether the symbol is printed even if there is no number.
+
+    """
+
+    name: str
+    symbol: str
+    latex: str
+    meaning: str
+    applies: Callable[[SeedResult, Collection[str]], bool]
+    explains_absence: bool = False
+
+    def explain(self, seeds: str = "") -> str:
+        return self.meaning.format(seeds=f" {seeds}" if seeds else "")
+
+
+def _is_not_finite(result: SeedResult, metrics: Collection[str]) -> bool:
+    values = (result.value(metric) for metric in metrics)
+    return result.state == "done" and any(value is None or not math.isfinite(value) for value in values)
+
+
+def _is_trivial(result: SeedResult, metrics: Collection[str]) -> bool:
+    runs = [run for run in (result.subject, result.evaluation) if run is not None]
+    return result.state == "done" and any(run.flags.get(trivial_flag(metric)) for run in runs for metric in metrics)
+
+
+def _is_at_grid_edge(result: SeedResult, metrics: Collection[str]) -> bool:
+    evaluated = result.state == "done" and not all(metric.startswith(PRETRAIN_METRIC_PREFIX) for metric in metrics)
+    return evaluated and result.evaluation is not None and result.evaluation.flags.get(GRID_EDGE_FLAG, False)
+
+
+def _has_changed_code(result: SeedResult, _metrics: Collection[str]) -> bool:
+    return any(run is not None and run.changed_code for run in (result.subject, *result.candidates, result.evaluation))
+
+
+MARKS = (
+    Mark("collapsed", "†", r"$\dagger$", "collapsed{seeds}", lambda result, _: result.collapsed),
+    Mark(
+        "diverged",
+        "‡",
+        r"$\ddagger$",
+        "diverged{seeds}; such a seed counts as chance level",
+        lambda result, _: result.state == "diverged",
+        explains_absence=True,
+    ),
+    Mark(
+        "not_finite",
+        "§",
+        r"\S{}",
+        "NaN or infinite{seeds}; such a seed counts as failed",
+        _is_not_finite,
+        explains_absence=True,
+    ),
+    Mark(
+        "unrecorded",
+        "¶",
+        r"\P{}",
+        "found in MLflow, but nothing shows that a run recorded it: it was edited there, logged by hand, or sent by an "
+        "earlier version",
+        lambda result, _: result.state in FINISHED_STATES and not result.intact,
+    ),
+    Mark("trivial", "▽", r"$\triangledown$", "no better than an answer that ignores the image{seeds}", _is_trivial),
+    Mark(
+        "grid_edge",
+        "◁",
+        r"$\triangleleft$",
+        "learning rate or regularisation chosen at an edge of its grid{seeds}; a wider grid may score higher",
+        _is_at_grid_edge,
+    ),
+    Mark(
+        "changed_code",
+        "Δ",
+        r"$\Delta$",
+        "computed, at least in part, by code that has changed since then",
+        _has_changed_code,
+    ),
+)
+MARK_COLUMNS = tuple(mark.name for mark in MARKS)
+
+
+def count_marks(results: Collection[SeedResult], metrics: Collection[str]) -> MarkCounts:
+    """Return how many seeds have each mark for any of the metrics; without metrics, only marks of the runs count."""
+    counts = {mark.name: sum(mark.applies(result, metrics) for result in results) for mark in MARKS}
+    return {name: seeds for name, seeds in counts.items() if seeds}
+
+
+def used_marks(counts: Iterable[MarkCounts]) -> list[Mark]:
+    """Return the marks that any of these numbers has, in the order of `MARKS`."""
+    names = {name for of_number in counts for name in of_number}
+    return [mark for mark in MARKS if mark.name in names]
+
+
+def format_marks(counts: MarkCounts, seeds: int, has_value: bool = True) -> str:
+    """Return the text that follows a number, such as ` † ‡ 1/3`; a mark without a fraction applies to every seed."""
+    return "".join(
+        f" {mark.symbol}" if counts[mark.name] == seeds else f" {mark.symbol} {counts[mark.name]}/{seeds}"
+        for mark in used_marks([counts])
+        if has_value or mark.explains_absence
+    )
+
+
+def explain_marks(
+    counts: Iterable[MarkCounts], seeds: str = "in every seed, or in the fraction of seeds shown"
+) -> list[str]:
+    """Return a line for each symbol that any of these numbers has."""
+    return [f"{mark.symbol} {mark.explain(seeds)}." for mark in used_marks(counts)]
+
+
+def mark_fields(counts: MarkCounts) -> list[int | str]:
+    """Return the fields of `MARK_COLUMNS` for a CSV file: the number of seeds with each mark, or an empty field."""
+    return [counts.get(name, "") for name in MARK_COLUMNS]

@@ -1,0 +1,96 @@
+"""Check that every output shows every mark of a number."""
+
+from __future__ import annotations
+
+import csv
+import math
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+import harness
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.models.resnet import ResNet
+from harness.models.tensor_files import save_tensors
+from harness.reporting.tables.marks import MARKS
+from harness.tracking.memory_store import MemoryStore
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import write_spec
+from tests.support import CHECKOUT
+from tests.support.yaml_files import edit_yaml
+
+TOP1 = "linear_imagenet.top1"
+# what the record of a seed's evaluation must say for each mark; only MLflow can make a number `unrecorded`
+CAUSES: dict[str, dict[str, Any]] = {
+    "collapsed": {},
+    "diverged": {"state": "diverged", "results": {}},
+    "not_finite": {"results": {TOP1: math.nan}},
+    "trivial": {"flags": {f"trivial.{TOP1}": True}},
+    "grid_edge": {"flags": {"grid_edge": True}},
+    "changed_code": {"code": "0" * 16},
+}
+
+
+def test_every_mark_is_tested() -> None:
+    """Check that a new mark gets a cause above, and a row in the documentation."""
+    assert {mark.name for mark in MARKS} == {*CAUSES, "unrecorded"}
+    page = (CHECKOUT / "docs" / "verdicts.md").read_text()
+    assert all(f"| {mark.symbol} | `{mark.name}` |" in page for mark in MARKS)
+
+
+@pytest.fixture
+def marked_home(
+    own_checkout: Path, runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> Path:
+    """Record seeds of Table 5b's BYOL, each with one mark and the last with none; return the checkout."""
+    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
+    monkeypatch.setattr("harness.commands.results.open_store", lambda _site: MemoryStore())
+    for path in (own_checkout / "tables").glob("*.yaml"):
+        if path.name not in ("table5b.yaml", "claims.yaml"):
+            path.unlink()
+    with edit_yaml(own_checkout / "experiments" / "tables" / "table5b.yaml") as table:
+        table["seeds"] = list(range(len(CAUSES) + 1))
+    for replicate, name in zip(expand_table("5b", "laptop", cell="byol").replicates, [*CAUSES, ""], strict=True):
+        write_spec(runs, replicate.subject)
+        write(replicate.subject, "done", flags={"collapsed": name == "collapsed"})
+        write(replicate.evaluation, **{"state": "done", "results": {TOP1: 80.0}, **CAUSES.get(name, {})})
+    return own_checkout
+
+
+def test_tables_page_and_comparison(marked_home: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    """Check the terminal, all files of a publication, and the comparison of its results file with itself."""
+    out = marked_home / "out"
+    assert main(["publish", "results", "--out", str(out)]) == 0
+    texts = [capfd.readouterr().out, *((out / name).read_text() for name in ("table5b.md", "index.html"))]
+    assert f"{out.name}/table5b.csv" in texts[0]
+    file = str(out / "results.json.gz")
+    assert main(["compare", file, file, "5b", "--out", str(out / "both.md")]) == 0
+    texts += [capfd.readouterr().out, (out / "both.md").read_text()]
+    for mark in (mark for mark in MARKS if mark.name in CAUSES):
+        for text in texts:
+            assert f"{mark.symbol} 1/7" in text
+            assert f"{mark.symbol} {mark.meaning.partition('{')[0]}" in text
+        assert f"{mark.latex} 1/7" in (out / "table5b.tex").read_text()
+    for name in ("table5b.csv", "agreement.csv"):
+        byol, *_ = csv.DictReader((out / name).read_text().splitlines())
+        assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
+
+
+def test_python_and_the_model_card(marked_home: Path, runs: RunsFolder) -> None:
+    """Check that each seed has its own mark and no other, also in the results that the Hub shows apart."""
+    rows = harness.results("table5b").query("cell == 'byol'")
+    assert [[name for name in CAUSES if row[name]] for _, row in rows.iterrows()] == [*([name] for name in CAUSES), []]
+    save_tensors(
+        runs.attempt_folder(rows["encoder_key"][3]) / "encoder.safetensors", ResNet("resnet_tiny").state_dict()
+    )
+    assert main(["publish", "table5b:byol:3", "--out", str(marked_home / "out")]) == 0
+    _, metadata, card = (marked_home / "out" / "README.md").read_text().split("---\n", 2)
+    assert f"| {TOP1} | 80 † |  | nan § | 80 ▽ | 80 ◁ | 80 Δ | 80 |" in card
+    assert "| state | done, collapsed | diverged | done, not_finite | done, trivial | done, grid_edge |" in card
+    assert "\nΔ computed, at least in part, by code that has changed since then.\n" in card
+    assert yaml.safe_load(metadata)["model-index"][0]["results"][0]["metrics"][0]["name"] == f"{TOP1}, trivial"
