@@ -16,6 +16,7 @@ from harness.core.errors import ConfigError
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.markdown import escape_markdown
 from harness.reporting.tables.marks import explain_marks, format_marks
 from harness.specs.metrics import METRICS
 from harness.tracking.results_file import ResultsFile
@@ -64,8 +65,8 @@ def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out:
 
 def _markdown(title: str, rows: Sequence[Sequence[str]], notes: Sequence[str]) -> str:
     rule = ["---"] * len(TEXT_COLUMNS) + ["---:"] * len(NUMBER_COLUMNS)
-    table = (f"| {' | '.join(row)} |" for row in (TEXT_COLUMNS + NUMBER_COLUMNS, rule, *rows))
-    return "\n".join([title, "", *table, *(f"\n{note}" for note in notes), ""])
+    table = (f"| {' | '.join(map(escape_markdown, row))} |" for row in (TEXT_COLUMNS + NUMBER_COLUMNS, rule, *rows))
+    return "\n".join([escape_markdown(title), "", *table, *(f"\n{note}" for note in notes), ""])
 
 
 def _read_numbers(results: ResultsFile, names: Sequence[str], profile: str) -> dict[tuple[str, str, str], CellNumber]:

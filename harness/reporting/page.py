@@ -28,6 +28,7 @@ from harness.reporting.tables.aggregate import NumberStatus
 from harness.reporting.tables.equivalence import VerdictName
 from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.html import html_body_rows, html_header_rows
+from harness.reporting.tables.markdown import escape_markdown
 from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
 from harness.tracking.record import FINISHED_STATES
@@ -149,6 +150,7 @@ def template_environment() -> Environment:
         "ours": format_our_number,
         "paper": format_paper_number,
         "image": _data_url,
+        "markdown": lambda value: escape_markdown(str(value)),
         "tables": _claim_tables,
     }
     templates.globals |= {"status_names": get_args(NumberStatus), "verdict_names": get_args(VerdictName)}

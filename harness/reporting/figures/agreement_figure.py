@@ -12,7 +12,7 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, render_images
+from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, plain_text, render_images
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
@@ -127,7 +127,7 @@ def _draw_ranking(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str
         xlim=(TABLE_MARKER_X - 0.15, 1.05), ylim=(len(tables) - 0.5, -0.5), xlabel="Kendall's tau-b (90 % interval)"
     )
     axes.set_xticks([-1, 0, 1])
-    axes.set_yticks(places, [table.layout.title + " (tuned)" * table.used_for_tuning for table in tables])
+    axes.set_yticks(places, [plain_text(table.layout.title) + " (tuned)" * table.used_for_tuning for table in tables])
     if 0 < (others := sum(not table.used_for_tuning for table in tables)) < len(tables):
         axes.axhline(others - 0.5, color=GREY, linewidth=0.6)
     claims = axes.secondary_yaxis("right")

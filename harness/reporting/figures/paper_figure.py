@@ -35,6 +35,7 @@ from harness.reporting.figures.style import (
     PAGE_WIDTH_IN,
     PALETTE,
     PANEL_HEIGHT_IN,
+    plain_text,
     render_images,
 )
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, AxisLayout
@@ -98,7 +99,7 @@ def _draw_panel(axes: Axes, data: PanelData) -> None:
     panel, traces = data.layout, [trace for trace in data.traces if trace.has_values]
     title = f"{data.letter} {panel.title}".strip()
     if title:
-        axes.set_title(title, loc="left")
+        axes.set_title(plain_text(title), loc="left")
     if not traces:
         axes.text(0.5, 0.5, "no numbers yet", transform=axes.transAxes, ha="center", va="center", color=GREY)
     if panel.rings:
@@ -128,7 +129,7 @@ def _draw_rings(axes: Axes, axis: AxisLayout, rings: Sequence[Trace]) -> None:
                 colour = PALETTE[ring.style.colour]
                 axes.add_patch(Wedge((centre, 0), 1 + width / 2, *angles, width=width, color=colour, linewidth=0.1))
     edge = RING_DISTANCE / 2
-    axes.set(xlabel=axis.title, xlim=(-edge, max(centres, default=4 * RING_DISTANCE) + edge), ylim=(-edge, edge))
+    axes.set(xlabel=plain_text(axis.title), xlim=(-edge, max(centres, default=4 * RING_DISTANCE) + edge), ylim=(-edge, edge))
     axes.set(aspect="equal", yticks=[], frame_on=False)
     axes.set_xticks(centres, [ring.series for ring in rings])
     axes.tick_params(length=0)
@@ -182,7 +183,7 @@ def _coordinates(points: Sequence[DataPoint], name: Literal["x", "y", "low", "hi
 
 def _set_up_axis(axes: Axes, name: str, axis: AxisLayout, numbers: Iterable[float]) -> None:
     """Set up an axis with the same range as in the paper; the range becomes larger if numbers lie outside."""
-    axes.set(**{f"{name}label": axis.title})
+    axes.set(**{f"{name}label": plain_text(axis.title)})
     if axis.scale != "linear":
         getattr(axes, f"set_{name}scale")("log", base=2 if axis.scale == "log2" else 10, nonpositive="mask")
     limits = _limits(axis, list(numbers))
@@ -192,7 +193,7 @@ def _set_up_axis(axes: Axes, name: str, axis: AxisLayout, numbers: Iterable[floa
         along = axes.xaxis if name == "x" else axes.yaxis
         along.set_major_locator(FixedLocator(axis.ticks))
         along.set_major_formatter(
-            lambda tick, _: dict(zip(axis.ticks, axis.labels, strict=False)).get(tick, f"{tick:g}")
+            lambda tick, _: dict(zip(axis.ticks, map(plain_text, axis.labels), strict=False)).get(tick, f"{tick:g}")
         )
         along.set_minor_locator(NullLocator())
 
@@ -234,7 +235,7 @@ def _draw_labels(axes: Axes, traces: Iterable[Trace]) -> None:
         assert point.y is not None
         dx, dy, horizontal, vertical = _LABEL_PLACEMENTS[point.layout.side]
         axes.annotate(
-            point.layout.label,
+            plain_text(point.layout.label),
             (point.x, point.y),
             (dx, dy),
             textcoords="offset points",
@@ -273,7 +274,7 @@ def _legend_handles(data: FigureData) -> Iterator[Line2D]:
     styles = {trace.series: trace.style for trace in drawn}
     ours = {trace.series for trace in drawn if trace.side == "ours"}
     for series, style in sorted(styles.items(), key=lambda item: item[1].marker):
-        yield _legend_handle(series, PALETTE[style.colour], MARKERS[style.marker], solid=series in ours)
+        yield _legend_handle(plain_text(series), PALETTE[style.colour], MARKERS[style.marker], solid=series in ours)
     for side in ("ours", "paper"):
         if any(trace.side == side for trace in drawn):
             yield _legend_handle(side, GREY, "o", solid=side == "ours")
@@ -312,4 +313,11 @@ def _draw_text(figure: Figure, lines: list[tuple[str, float, str]], top: float) 
     for line, size, weight in lines:
         top -= 1.25 * size / 72
         place = (MARGIN_IN / width, (top + 0.3 * size / 72) / height)
-        figure.text(*place, line, size=size, weight=weight, va="baseline", color="black" if weight == "bold" else GREY)
+        figure.text(
+            *place,
+            plain_text(line),
+            size=size,
+            weight=weight,
+            va="baseline",
+            color="black" if weight == "bold" else GREY,
+        )

@@ -13,7 +13,15 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
 from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
-from harness.reporting.figures.style import DPI, LOG_AXIS_RATIO, PAGE_WIDTH_IN, PALETTE, PANEL_HEIGHT_IN, render_images
+from harness.reporting.figures.style import (
+    DPI,
+    LOG_AXIS_RATIO,
+    PAGE_WIDTH_IN,
+    PALETTE,
+    PANEL_HEIGHT_IN,
+    plain_text,
+    render_images,
+)
 from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
 from harness.reporting.layouts.table_layout import Row
 from harness.reporting.tables.aggregate import CellNumber
@@ -82,7 +90,7 @@ def _draw_parallel_coordinates(axes: Axes, layout: SweepLayout, scored_rows: lis
         axes.axvline(place, color="0.5", linewidth=0.6)
         for height, text in ticks:
             axes.annotate(text, (place, height), xytext=(3, 0), textcoords="offset points", fontsize=6, va="center")
-    axes.set_xticks(range(len(heights)), [layout.columns[axis] for axis in heights])
+    axes.set_xticks(range(len(heights)), [plain_text(layout.columns[axis]) for axis in heights])
     axes.set_yticks([])
     axes.set_title("Dark: good score. Grey: stopped early.", fontsize=6.5)
     axes.spines["left"].set_visible(False)
@@ -94,7 +102,7 @@ def _heights(values: list[object]) -> tuple[list[float], list[tuple[float, str]]
     if len(numbers) < len(values):  # texts have equal distances
         names = sorted({str(value) for value in values})
         places = {name: number / max(1, len(names) - 1) for number, name in enumerate(names)}
-        return [places[str(value)] for value in values], [(height, name) for name, height in places.items()]
+        return [places[str(value)] for value in values], [(height, plain_text(name)) for name, height in places.items()]
     wide = min(numbers) > 0 and max(numbers) >= LOG_AXIS_RATIO * min(numbers)
     scaled = [math.log(number) if wide else number for number in numbers]
     low, span = min(scaled), (max(scaled) - min(scaled)) or 1.0

@@ -50,6 +50,11 @@ MATPLOTLIB_STYLE: dict[str, Any] = {
 IMAGE_METADATA = {"svg": dict.fromkeys(("Creator", "Date", "Format", "Type")), "png": {"Software": None}}
 
 
+def plain_text(label: object) -> str:
+    """Return a label in the form that matplotlib draws as it is; it would read text between two $ as a formula."""
+    return str(label).replace("$", r"\$")
+
+
 def render_images(draw: Callable[[], Figure], name: str) -> dict[str, bytes]:
     """Draw a figure in the style of this project, and return it as SVG and PNG, by the endings of the file names."""
     contents = {}

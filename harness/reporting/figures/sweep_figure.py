@@ -20,6 +20,7 @@ from harness.reporting.figures.style import (
     PAGE_WIDTH_IN,
     PALETTE,
     PANEL_HEIGHT_IN,
+    plain_text,
     render_images,
 )
 from harness.reporting.layouts.sweep_layout import SweepLayout
@@ -71,7 +72,7 @@ def _draw(layout: SweepLayout, values: dict[str, list[LabelValue]], numbers: lis
         spare.remove()
     for panel, (axis, along) in zip(axes.flat, values.items(), strict=False):
         _draw_line(panel, along, numbers, single=len(values) == 1)
-        panel.set_xlabel(layout.columns[axis])
+        panel.set_xlabel(plain_text(layout.columns[axis]))
     for first in axes[:, 0]:
         first.set_ylabel(title)
     return figure
@@ -96,7 +97,7 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], s
         elif number.half_range:
             axes.vlines(x, number.ours - number.half_range, number.ours + number.half_range, PALETTE[0], linewidth=0.8)
     if len(numeric) < len(ticks):
-        axes.set_xticks(range(len(ticks)), [str(tick) for tick in ticks])
+        axes.set_xticks(range(len(ticks)), [plain_text(tick) for tick in ticks])
     elif min(numeric) > 0 and max(numeric) >= LOG_AXIS_RATIO * min(numeric):
         axes.set_xscale("log")
     axes.grid(True)
@@ -119,9 +120,9 @@ def _draw_heat_map(
             text = METRICS[number.metric].format_value(number.ours) + format_marks(number.marks, number.seeds_required)
             colour = "white" if number.ours > (low + high) / 2 else "black"
             axes.text(columns.index(x), rows.index(y), text, ha="center", va="center", color=colour)
-    axes.set_xticks(range(len(columns)), [str(tick) for tick in columns])
-    axes.set_yticks(range(len(rows)), [str(tick) for tick in rows])
-    axes.set(xlabel=layout.columns[second], ylabel=layout.columns[first])
+    axes.set_xticks(range(len(columns)), [plain_text(tick) for tick in columns])
+    axes.set_yticks(range(len(rows)), [plain_text(tick) for tick in rows])
+    axes.set(xlabel=plain_text(layout.columns[second]), ylabel=plain_text(layout.columns[first]))
 
 
 def _distinct_sorted(values: list[LabelValue]) -> list[LabelValue]:

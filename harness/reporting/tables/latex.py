@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from itertools import groupby
 
+from harness.core.redaction import escape_controls
 from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.marks import MARKS
 from harness.reporting.tables.table import Table
@@ -120,4 +121,7 @@ _ESCAPES = {
 
 def escape_latex(text: str) -> str:
     """Escape a text for LaTeX; a hyphen that begins a number becomes a minus sign."""
-    return "".join(_ESCAPES.get(letter, letter) for letter in re.sub(r"(?<![\w.-])-(?=\d)", "\u2212", text))
+    text = re.sub(r"(?<![\w.-])-(?=\d)", "\u2212", escape_controls(text))
+    escaped = "".join(_ESCAPES.get(letter, letter) for letter in text)
+    # at the beginning of a row, [ and * would be read as arguments of the command that ends the row above
+    return f"{{}}{escaped}" if escaped.lstrip().startswith(("[", "*")) else escaped

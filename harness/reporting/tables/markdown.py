@@ -2,26 +2,38 @@
 
 from __future__ import annotations
 
+import re
+
+from harness.core.redaction import escape_controls
 from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.text_table import TextCell, build_text_table
+
+# Characters that would end a cell, or begin a formula, emphasis or a link. Those that are harmless, as in `tau_base` or
+# `[64, 32]`, are not escaped, because the terminal shows the same text.
+_MARKUP = re.compile(r"[\\|$*]|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
 
 
 def render_markdown(table: Table) -> str:
     text_table = build_text_table(table)
     header = [*text_table.labels, *(", ".join(headings) for headings in text_table.headings)]
-    rows = [[_escape(cell) for cell in header], *([_markdown_cell(entry) for entry in row] for row in text_table.body)]
+    rows = [
+        [escape_markdown(cell) for cell in header],
+        *([_markdown_cell(entry) for entry in row] for row in text_table.body),
+    ]
     widths = [max(len(row[i]) for row in rows) for i in range(len(header))]
     lines = ["| " + " | ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)) + " |" for row in rows]
     lines.insert(1, "| " + " | ".join("-" * width for width in widths) + " |")
-    title = f"**{table.layout.title}.** {table.caption}"
-    return "\n".join([title, "", *lines, "", *(f"{line}  " for line in footer_lines(table)), ""])
+    title = f"**{escape_markdown(table.layout.title)}.** {escape_markdown(table.caption)}"
+    return "\n".join([title, "", *lines, "", *(f"{escape_markdown(line)}  " for line in footer_lines(table)), ""])
 
 
 def _markdown_cell(cell: TextCell) -> str:
-    text = _escape(cell.text) if cell.rows else ""
+    text = escape_markdown(cell.text) if cell.rows else ""
     return f"**{text}**" if cell.bold else text
 
 
-def _escape(text: str) -> str:
-    return text.replace("|", "\\|")
+def escape_markdown(text: str) -> str:
+    """Escape a text so that Markdown shows it as it is, and never as HTML, a link or a formula."""
+    text = re.sub(r"&(?=#?\w+;)", "&amp;", escape_controls(text))
+    return _MARKUP.sub(r"\\\g<0>", re.sub(r"<(?=\S)", "&lt;", text))

@@ -1,0 +1,60 @@
+"""Check that labels with formulas, HTML or links are shown as they are, in every format."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+from markdown_it import MarkdownIt
+
+from harness.reporting.figures.build import build_figure
+from harness.reporting.figures.paper_figure import draw_paper_figure
+from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.tables.latex import render_latex
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.table import Table
+from tests.support.generated_results import figure_inputs
+
+LABELS = [r"$\x$", "<img src=x onerror=alert(1)>", "[a](https://example.org) *b* _c_ &lt;", r"\<b>\|"]
+
+
+def labelled(table: Table, label: str) -> Table:
+    """Return the table with this text as its caption, as a note, and as the label of its second row."""
+    first, second, *others = table.layout.rows
+    rows = (first, {**second, "label": label}, *others)
+    return replace(table, layout=replace(table.layout, caption=label, doubts=(label,), rows=rows))
+
+
+@pytest.mark.parametrize("label", LABELS)
+def test_markdown(table: Callable[..., Table], label: str) -> None:
+    """Check with a CommonMark parser that a label makes no element, and that a reader sees the label itself."""
+    text = render_markdown(labelled(table(), label))
+    page = MarkdownIt("commonmark").enable("table").render(text)
+    assert set(re.findall(r"<(\w+)", page)) == {"p", "strong", "br", "table", "thead", "tbody", "tr", "th", "td"}
+    assert f"</strong> {label}</p>" in html.unescape(page)
+    assert f"<td>{label}</td>" in html.unescape(page)
+    assert f"Note: {label}" in html.unescape(page)
+    assert not re.search(r"(?<!\\)\$", text), "GitHub reads text between two $ as a formula"
+
+
+@pytest.mark.parametrize("label", ["[64, 32]", "*", "a\n\nb"])
+def test_latex(table: Callable[..., Table], label: str) -> None:
+    """Check that no row begins with an argument of the line break above it, and that no label ends a paragraph."""
+    assert not re.search(r"\n[\[*\n]", render_latex(labelled(table(), label)))
+
+
+def test_a_figure_of_the_paper() -> None:
+    """Check that no text of a figure's layout is read as a formula, which would raise an error for this label."""
+    label, layout = LABELS[0], read_figure_layout("1")[0]
+    (panel,) = layout.panels
+    first = panel.series[0]
+    series = replace(first, label=label, points=tuple(replace(point, label=label) for point in first.points))
+    axis = replace(panel.x, title=label, ticks=(first.points[0].x,), labels=(label,))
+    panel = replace(panel, title=label, x=axis, series=(series,))
+    layout = replace(layout, caption=label, notes=(label,), legend=(), panels=(panel,))
+    figure = draw_paper_figure(build_figure(layout, *figure_inputs(["1"])))
+    figure.draw_without_rendering()
+    assert figure.axes[0].get_xlabel().replace(r"\$", "$") == label
