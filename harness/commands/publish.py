@@ -11,6 +11,7 @@ from harness.commands.arguments import add_profile
 from harness.commands.datasets import inspect_datasets
 from harness.commands.output import print_line
 from harness.commands.planning import plan_runs
+from harness.commands.publication_folder import CARD_FILE, stage_publication
 from harness.commands.rendering import ReportDestination, read_layouts, render_report
 from harness.commands.results import read_results_without_sync, sync_and_read_results
 from harness.commands.selection import expand_tables, parse_table_names
@@ -65,8 +66,10 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     cell = replace(cell, replicates=tuple(replicates.values()))
     site = read_site()
     results = read_results_without_sync(plan_runs([cell], profile, site, measured=False), site)
-    facts, libraries = exporting.publish_encoder(chosen.subject_key, out, site.runs)
-    write_atomically(out / "README.md", render_model_card(cell, chosen, results, facts, libraries, licence).encode())
+    with stage_publication(out, optional_files=[exporting.TIMM_CONFIG_FILE]) as staged:
+        facts, libraries = exporting.publish_encoder(chosen.subject_key, staged, site.runs)
+        card = render_model_card(cell, chosen, results, facts, libraries, licence)
+        write_atomically(staged / CARD_FILE, card.encode())
     print_line(f"{display_path(out)}: README.md shows how to load the encoder")
 
 
@@ -78,10 +81,15 @@ def _publish_results(profile: str, licence: str, out: Path) -> None:
     layouts = read_layouts(selection, expansions)
     plan = plan_runs(expansions, profile, site, measured=False)
     results, prepared = sync_and_read_results(plan, site), inspect_datasets(layouts, profile, site, None)
-    destination = ReportDestination(out)
-    render_report(selection, layouts, expansions, profile, results, {}, prepared, destination)
-    write_results_file(out / "results.json.gz", results, plan.keys(), current_commit())
     card = render_results_card((layouts[table] for table in selection.tables), profile, current_commit(), licence)
-    write_atomically(out / "README.md", card.encode())
+    # a figure or an agreement with the paper is written only if it has results
+    figures = ["agreement", *(f"figure{figure}" for figure in selection.figures)]
+    optional_files = [f"{figure}.{form}" for figure in figures for form in ("svg", "png", "csv")]
+    optional_files += [f"{layouts[table].name}.agreement.csv" for table in selection.tables]
+    with stage_publication(out, optional_files) as staged:
+        destination = ReportDestination(staged, moved_to=out)
+        render_report(selection, layouts, expansions, profile, results, {}, prepared, destination)
+        write_results_file(staged / "results.json.gz", results, plan.keys(), current_commit())
+        write_atomically(staged / CARD_FILE, card.encode())
     advice = "before you publish it, check the names of machines and the error messages in results.json.gz"
     print_line(f"{display_path(out)}: {advice}")

@@ -44,10 +44,17 @@ class ReportDestination:
     """The folder to which a report is written, and what its tables say about the origin of their numbers.
 
     origin: a sentence that says where the results come from; empty if they come from runs in HARNESS_HOME.
+    moved_to: the folder to which the files will be moved, and which messages name; None if they stay.
     """
 
     folder: Path
     origin: str = ""
+    moved_to: Path | None = None
+
+    def format_paths(self, paths: Sequence[Path]) -> str:
+        root = output_root()
+        final = [self.moved_to / path.name if self.moved_to else path for path in paths]
+        return ", ".join(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in final)
 
 
 def report_folder(name: str) -> Path:
@@ -130,20 +137,20 @@ def render_report(
         if is_sweep:
             expansion = next(expansion for expansion in expansions if expansion.table == table)
             written += _write_sweep(tables[table], expansion, results, progress, folder)
-        print_line(f"written: {_format_paths(written)}")
+        print_line(f"written: {destination.format_paths(written)}")
     curves = CurveReader(results, expansions)
     figures = {figure: write_figure(figure, tables, curves, destination.folder) for figure in selection.figures}
     drawn = {figure: written for figure, written in figures.items() if written}
     for written in drawn.values():
-        print_line(f"drawn: {_format_paths(written)}")
+        print_line(f"drawn: {destination.format_paths(written)}")
     if empty := [figure for figure in figures if figure not in drawn]:
         print_line(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     if selection.everything:
         papers = tuple(tables[table] for table in selection.tables)
         drawings = [(figure, read_figure_layout(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
-        agreement = _draw_agreement(papers, destination.folder)
+        agreement = _draw_agreement(papers, destination)
         page = _write_page(destination.folder, papers, expansions, drawings, results, progress, claims, agreement)
-        print_line(f"page: {_format_paths([page])}")
+        print_line(f"page: {destination.format_paths([page])}")
 
 
 def build_tables(
@@ -189,15 +196,16 @@ def _write_sweep(
     return [*files, _write_page(folder, (table,), [expansion], figures, results, progress, ())]
 
 
-def _draw_agreement(tables: Sequence[Table], folder: Path) -> Path | None:
+def _draw_agreement(tables: Sequence[Table], destination: ReportDestination) -> Path | None:
     """Draw our numbers against the paper's; return the SVG file, or None if there are no results yet."""
     from harness.reporting.figures.agreement_figure import render_agreement_figure  # noqa: PLC0415  # imports matplotlib
 
-    files = {folder / f"agreement.{form}": content for form, content in render_agreement_figure(tables).items()}
+    drawn = render_agreement_figure(tables)
+    files = {destination.folder / f"agreement.{form}": content for form, content in drawn.items()}
     for path, content in files.items():
         write_atomically(path, content)
     if files:
-        print_line(f"drawn: {_format_paths(list(files))}")
+        print_line(f"drawn: {destination.format_paths(list(files))}")
     return next(iter(files), None)
 
 
@@ -226,11 +234,6 @@ def _write_page(
         agreement=agreement,
     )
     return write_page(page, folder)
-
-
-def _format_paths(paths: Sequence[Path]) -> str:
-    root = output_root()
-    return ", ".join(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in paths)
 
 
 def _running_progress(plan: Plan, site: Site) -> dict[str, float]:

@@ -25,6 +25,7 @@ from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
+TIMM_CONFIG_FILE = "config.json"
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
 
@@ -64,7 +65,7 @@ def publish_encoder(key: str, folder: Path, runs: RunsFolder) -> tuple[dict[str,
     write_safetensors(folder / "model.safetensors", load_encoder_tensors(runs, key), metadata)
     if "timm" in libraries:
         config = json.dumps(_timm_config(metadata), indent=1).encode()
-        write_output_file(folder / "config.json", lambda file: file.write(config))
+        write_output_file(folder / TIMM_CONFIG_FILE, lambda file: file.write(config))
     return metadata, libraries
 
 

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import multiprocessing
+import os
 import re
+import signal
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -81,7 +86,7 @@ def test_a_published_encoder_needs_no_harness(
     metadata, text = card(out)
     (result,) = metadata["model-index"][0]["results"]
     assert result["metrics"] == [{"type": "top1", "name": "linear_imagenet.top1", "value": 81.0}]
-    assert "| linear_imagenet.top1 | 80 | 81 |  |" in text
+    assert "| linear_imagenet.top1 | 80 † | 81 |  |" in text
     assert "| state | done, collapsed | done | pending |" in text
     assert metadata["license"] == yaml.safe_load((CHECKOUT / "CITATION.cff").read_text())["license"].lower()
     config = json.loads((out / "config.json").read_text())
@@ -128,3 +133,56 @@ def test_published_results(checkout: Checkout, tmp_path: Path) -> None:
     for name in ("table5b.csv", *re.findall(r"\]\(((?!http)\S+)\)", text)):
         assert (out / name).exists(), name
     assert len(ResultsFile(out / "results.json.gz").keys()) >= 2
+
+
+def publish_until_killed(arguments: list[str], step: int) -> None:
+    """Run a command, and kill this process with SIGKILL just before it step, links or removes for the nth time."""
+    count = itertools.count(1)
+
+    def kill(event: str, _arguments: tuple[Any, ...]) -> None:
+        if event in ("os.rename", "os.link", "os.rmdir") and next(count) == step:
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    sys.addaudithook(kill)
+    sys.exit(main(arguments))
+
+
+@pytest.mark.parametrize("is_clone", [False, pytest.param(True, id="with a subfolder")])
+def test_a_killed_publication(
+    is_clone: bool,
+    own_checkout: Path,
+    runs: RunsFolder,
+    write: Callable[..., Record],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Check that `kill -9` at any step leaves the old or the new publication, and the other files of the folder.
+
+    A folder that cannot be replaced as a whole may be left without a card, but never with the wrong one.
+    """
+    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
+    replicate = expand_table("5b", "laptop", cell="byol").replicates[0]
+    write_spec(runs, replicate.subject)
+    write(replicate.subject, "done")
+    save_tensors(runs.attempt_folder(replicate.subject_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
+    out = own_checkout / "published" / "out"
+    command = ["publish", "table5b:byol", "--out", str(out)]
+    assert main(command) == 0
+    old = dict.fromkeys(("README.md", "config.json", "model.safetensors", "LICENSE"), True)
+    new = {"README.md": False, "model.safetensors": False, "LICENSE": True}
+    for step in itertools.count(1):
+        for name in old:
+            (out / name).write_text("old")
+        if is_clone:
+            (out / ".git").mkdir(exist_ok=True)
+        child = multiprocessing.get_context("fork").Process(target=publish_until_killed, args=(command, step))
+        child.start()
+        child.join()
+        is_old = {path.name: path.read_bytes() == b"old" for path in out.glob("[!.]*")}
+        if child.exitcode == 0:
+            break
+        assert child.exitcode == -signal.SIGKILL
+        cannot_swap = is_clone or sys.platform != "linux"
+        assert is_old in (old, new) or (cannot_swap and "README.md" not in is_old and is_old["LICENSE"])
+    assert step > 3
+    assert is_old == new
+    assert [path.name for path in out.parent.rglob(".*")] == [".git"] * is_clone
