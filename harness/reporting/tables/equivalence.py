@@ -17,7 +17,8 @@ from harness.reporting.layouts.table_layout import PaperNumber
 DEFAULT_MARGIN_POINTS = 0.5  # the default margin in percentage points
 MAX_MARGIN_POINTS = 1.0
 SIGNIFICANCE_LEVEL = 0.05  # significance level of each of the two tests
-MIN_SEEDS = 3
+# so few runs say little or nothing about their own spread, and their verdicts are marked with these words
+FEW_RUNS = {1: "single run", 2: "two runs"}
 MAX_SEEDS = 50
 PAPER_SEEDS = 3
 # the paper prints "± x", half the range of its results, only if x is above 0.25 points
@@ -39,6 +40,7 @@ class Verdict:
         more_seeds: how many additional seeds are probably needed to decide between `equivalent` and `different`.
             `more_seeds` is None if no more seeds are needed, or if even MAX_SEEDS seeds would not be enough.
         low, high: the 90 % confidence interval for the difference between our mean and the paper's.
+        seeds: the number of our runs.
 
     """
 
@@ -47,6 +49,7 @@ class Verdict:
     more_seeds: int | None
     low: float
     high: float
+    seeds: int
 
     @property
     def difference(self) -> float:
@@ -56,35 +59,37 @@ class Verdict:
     def detail(self) -> str:
         """Return a text that says how large the difference is, or how many more seeds are needed.
 
-        The text is empty if our number is equivalent to the paper's.
+        For one or two runs, the text says so too; otherwise it is empty if our number is equivalent to the paper's.
         """
-        if self.name == "equivalent":
-            return ""
-        if self.name == "different":
-            return f"{self.difference:+.1f}"
-        if self.more_seeds is None:
-            return f"more than {MAX_SEEDS} seeds"
-        return f"{self.more_seeds} more seed{'' if self.more_seeds == 1 else 's'}"
+        if self.name != "underpowered":
+            finding = f"{self.difference:+.1f}" if self.name == "different" else ""
+        elif self.more_seeds is None:
+            finding = f"more than {MAX_SEEDS} seeds"
+        else:
+            finding = f"{self.more_seeds} more seed{'' if self.more_seeds == 1 else 's'}"
+        return ", ".join(filter(None, (finding, FEW_RUNS.get(self.seeds))))
 
     @property
     def text(self) -> str:
-        forms = {"equivalent": "{}", "different": "{} ({})", "underpowered": "{}: {}"}
-        return forms[self.name].format(self.name, self.detail)
+        if self.name == "underpowered":
+            return f"{self.name}: {self.detail}"
+        return f"{self.name} ({self.detail})" if self.detail else self.name
 
 
 def judge_equivalence(ours: Sequence[float], paper: PaperNumber, margin: float | None = None) -> Verdict | None:
     """Compare our results for all seeds with the paper's number; all numbers are in percentage points.
 
-    Return None if there are fewer than three seeds, because their variation could not be estimated reliably.
+    A single run is assumed to vary as much as the paper's runs. Return None if there is no result.
     """
     if margin is None:
         margin = equivalence_margin(paper)
     if not 0 < margin <= MAX_MARGIN_POINTS:
         raise ValueError(f"the margin must be above 0 and at most {MAX_MARGIN_POINTS} points, not {margin}")
     seeds = len(ours)
-    if seeds < MIN_SEEDS:
+    if not seeds:
         return None
-    difference, spread = mean(ours) - paper.mean, standard_deviation(ours)
+    difference = mean(ours) - paper.mean
+    spread = standard_deviation(ours) if seeds > 1 else _paper_spread(paper.half_range)
 
     def decision(count: int) -> VerdictName:
         half = interval_half_width(spread, count, paper.half_range)
@@ -98,7 +103,7 @@ def judge_equivalence(ours: Sequence[float], paper: PaperNumber, margin: float |
         total = next(enough, None)
         more = None if total is None else total - seeds
     half = interval_half_width(spread, seeds, paper.half_range)
-    return Verdict(name, margin, more, difference - half, difference + half)
+    return Verdict(name, margin, more, difference - half, difference + half, seeds)
 
 
 def standard_deviation(values: Collection[float]) -> float:
@@ -121,7 +126,7 @@ def interval_half_width(spread: float, seeds: int, half_range: float | None) -> 
     estimated as 2 h / 1.6926, where h is the half-range that the paper prints, or 0.25 if it prints none. s_paper is
     the larger of s and 2 h / 1.6926.
     """
-    printed = 2 * (PAPER_MAX_HIDDEN_HALF_RANGE if half_range is None else half_range) / EXPECTED_RANGE_OF_THREE
+    printed = _paper_spread(half_range)
     freedom = seeds - 1 + PAPER_SEEDS - 1
     spread = math.hypot(spread * math.sqrt(seeds - 1), printed * math.sqrt(PAPER_SEEDS - 1)) / math.sqrt(freedom)
     paper_spread = max(spread, printed)
@@ -130,6 +135,11 @@ def interval_half_width(spread: float, seeds: int, half_range: float | None) -> 
         spread / math.sqrt(seeds), paper_spread / math.sqrt(PAPER_SEEDS), math.sqrt(ROUNDING_VARIANCE)
     )
     return _quantile(freedom) * deviation
+
+
+def _paper_spread(half_range: float | None) -> float:
+    """Return the standard deviation of the paper's runs, estimated from the half-range that it prints or may hide."""
+    return 2 * (PAPER_MAX_HIDDEN_HALF_RANGE if half_range is None else half_range) / EXPECTED_RANGE_OF_THREE
 
 
 @cache

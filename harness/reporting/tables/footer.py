@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, get_args
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.equivalence import VerdictName
+from harness.reporting.tables.equivalence import FEW_RUNS, PAPER_MAX_HIDDEN_HALF_RANGE, VerdictName
 from harness.reporting.tables.marks import explain_marks
 from harness.reporting.tables.number_text import MAX_HIDDEN_HALF_RANGE, format_our_number
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
@@ -161,6 +161,10 @@ def _verdict_notes(table: Table) -> Iterator[str]:
     for kind in get_args(VerdictName):
         if cells_by_verdict[kind]:
             yield f"{kind.capitalize()}, compared with the paper: {'; '.join(cells_by_verdict[kind])}."
+    if any(number.verdict and number.verdict.seeds in FEW_RUNS for number in table.numbers.values()):
+        yield (
+            f"Verdicts on one or two runs assume the paper's spread, ± {PAPER_MAX_HIDDEN_HALF_RANGE} if it prints none."
+        )
 
 
 def _agreement_notes(table: Table) -> Iterator[str]:

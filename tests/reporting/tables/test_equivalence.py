@@ -28,7 +28,7 @@ from harness.reporting.tables.equivalence import (
 DRAWS = 1500
 
 points = st.floats(0, 100)
-seeds = st.lists(points, min_size=3, max_size=8)
+seeds = st.lists(points, min_size=1, max_size=8)
 half_ranges = st.none() | st.floats(0.3, 10)
 papers = st.builds(PaperNumber, mean=points, half_range=half_ranges)
 margins = st.floats(0.05, MAX_MARGIN_POINTS)
@@ -87,6 +87,7 @@ def rates(spread: float, of_paper: float, count: int) -> tuple[float, float, flo
         (1.0, 1.0, 5, 0.0),
         (0.1, 0.25, 3, 0.1),  # the paper's runs have a larger spread than ours
         (0.1, 0.25, 10, 0.5),
+        *((spread, spread, count, 0.0) for count in (1, 2) for spread in (0.1, 0.4, 1.0)),
     ],
 )
 def test_at_most_5_percent_of_verdicts_are_wrong(
@@ -156,10 +157,35 @@ def test_the_text_of_the_verdicts(ours: list[float], paper: PaperNumber, text: s
     assert judged(ours, paper).text == text
 
 
-@pytest.mark.parametrize("count", [0, 1, 2])
-def test_fewer_than_three_seeds_give_no_verdict(count: int) -> None:
-    """Check that fewer than three seeds give no verdict."""
-    assert judge_equivalence([72.5] * count, PaperNumber(mean=72.5)) is None
+def test_no_result_gives_no_verdict() -> None:
+    """Check that there is no verdict without a result."""
+    assert judge_equivalence([], PaperNumber(mean=72.5)) is None
+
+
+def test_a_single_run_calculated_by_hand() -> None:
+    """Check that a single run is judged with the paper's spread, and that verdicts on one or two runs say so.
+
+    The variance is 0.0873, so the interval extends 2.920 * sqrt(0.0873 + 0.0873 / 3 + 0.01 / 12) = 0.9996 to both
+    sides, where 2.920 is the 95 % quantile of t(2).
+    """
+    paper = PaperNumber(mean=74.3)
+    close = judged([74.3], paper)
+    assert (close.low, close.high) == pytest.approx((-0.9996, 0.9996), abs=1e-3)
+    assert close.text == "underpowered: 3 more seeds, single run"
+    assert judged([72.7], paper).text == "different (-1.6, single run)"
+    assert judged([72.9], paper).name == "underpowered"
+    assert judged([72.8, 73.0], paper).text == "different (-1.4, two runs)"
+    assert judged([74.3], PaperNumber(mean=74.3, half_range=0.05)).text == "equivalent (single run)"
+
+
+@pytest.mark.parametrize("spread", [0.2, 0.4])
+def test_a_single_run_is_rarely_wrong_about_a_single_run_of_the_paper(spread: float) -> None:
+    """Check the error rate if the paper prints no half-range only because its number comes from one run too."""
+    runs = np.random.default_rng(20).normal(70, spread, (DRAWS, 2)).tolist()
+    names = [judged([ours + 0.5], PaperNumber(mean=round(paper, 1))).name for ours, paper in runs]
+    print(f"spread {spread}, one run each: wrong {names.count('different') / DRAWS:.1%}")
+    assert "equivalent" not in names
+    assert names.count("different") <= 0.05 * DRAWS
 
 
 @pytest.mark.parametrize(

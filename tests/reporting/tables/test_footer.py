@@ -51,7 +51,9 @@ def test_stand_in_data_is_mentioned(table: Build) -> None:
 def test_fewer_seeds_than_declared(table: Build) -> None:
     """Check that a table with fewer seeds than planned mentions this."""
     lines = footer_lines(table(seeds=1, cell="nopred_ema_beta1"))
-    assert [line for line in lines if "seeds" in line and "Paper" not in line] == ["Our numbers use 1 of 3 seeds."]
+    assert [line for line in lines if "seeds" in line and "paper" not in line.lower()] == [
+        "Our numbers use 1 of 3 seeds."
+    ]
     assert not any("Our numbers use" in line for line in footer_lines(table()))
 
 
@@ -108,3 +110,11 @@ def test_claims_are_counted_even_if_all_are_undecided(table: Build) -> None:
     told = "The papers' claims about this table: 0 hold, 0 fail, 4 undecided."
     assert told in footer_lines(replace(table(), claim_counts=(0, 0, 4)))
     assert not any("claims about this table" in line for line in footer_lines(table()))
+
+
+def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
+    """Check that a cell with one seed gets a verdict, and that the notes say on what this verdict rests."""
+    lines = footer_lines(table(results={"byol": ("70.0",)}, seeds=1))
+    assert "Different, compared with the paper: BYOL (-2.5, single run)." in lines
+    assert sum(line.startswith("Verdicts on one or two runs assume") for line in lines) == 1
+    assert not any("one or two runs" in line for line in footer_lines(table()))

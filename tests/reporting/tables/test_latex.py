@@ -22,12 +22,12 @@ DOCUMENT = """\\documentclass{article}
 %s
 \\end{document}
 """
-SPECIAL = "a&b %c $d #e _f {g} ~h ^i \\j <k> |l β τ λ μ ± \u00d7 † ‡ § ² ³ ✓"
+SPECIAL = "a&b %c $d #e _f {g} ~h ^i \\j <k> |l β τ λ μ ± \u00d7 † ‡ § ▽ ◁ Δ ² ³ ✓"
 
 COMMANDS = """
     begin end centering caption abovecaptionskip belowcaptionskip resizebox rotatebox ifdim width linewidth textheight
     else fi toprule midrule bottomrule rlap cmidrule multicolumn textbf par footnotesize raggedright setlength tabcolsep
-    checkmark pm times dagger ddagger S
+    checkmark pm times dagger ddagger S triangledown triangleleft Delta
     beta lambda mu tau textbackslash textasciitilde textasciicircum textless textgreater textbar
 """
 
