@@ -23,6 +23,7 @@ def build_rings(title: str, layout: RingsLayout, curves: CurveReader) -> tuple[T
     if pretraining := curves.first_pretraining(layout.table, layout.cell):
         spec, record = pretraining
         origin = replace(origin, status=_STATUS_WITHOUT_COUNTS.get(record.state, "pending"), run_keys=(record.key,))
+        origin = replace(origin, marks=curves.marks(layout.table, layout.cell))
         images = DATASETS[spec.data.dataset].images(spec.data.split)
         for moment in record.directions if record.state == "done" else ():
             epoch, counted = moment.update * spec.schedule.update_batch / images, sum(moment.counts)
