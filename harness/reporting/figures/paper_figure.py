@@ -129,7 +129,9 @@ def _draw_rings(axes: Axes, axis: AxisLayout, rings: Sequence[Trace]) -> None:
                 colour = PALETTE[ring.style.colour]
                 axes.add_patch(Wedge((centre, 0), 1 + width / 2, *angles, width=width, color=colour, linewidth=0.1))
     edge = RING_DISTANCE / 2
-    axes.set(xlabel=plain_text(axis.title), xlim=(-edge, max(centres, default=4 * RING_DISTANCE) + edge), ylim=(-edge, edge))
+    axes.set(
+        xlabel=plain_text(axis.title), xlim=(-edge, max(centres, default=4 * RING_DISTANCE) + edge), ylim=(-edge, edge)
+    )
     axes.set(aspect="equal", yticks=[], frame_on=False)
     axes.set_xticks(centres, [ring.series for ring in rings])
     axes.tick_params(length=0)

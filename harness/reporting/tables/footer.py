@@ -20,6 +20,7 @@ if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
     from harness.reporting.tables.agreement import RankCorrelation
 
 MAX_LISTED_NAMES = 4  # the largest number of names in a list; all further names are only counted
+MAX_LISTED_VERDICTS = 6  # the same for verdicts on one or two runs; with all of them, Table 3 would not fit on a page
 
 
 def footer_lines(table: Table) -> list[str]:
@@ -150,17 +151,20 @@ def _verdict_notes(table: Table) -> Iterator[str]:
 
     If the table has several metrics, the line names the metrics too.
     """
-    cells_by_verdict: dict[str, list[str]] = defaultdict(list)
     names = table.layout.cell_names()
     several = len({number.metric for number in table.numbers.values()}) > 1
-    for number in table.numbers.values():
-        if number.verdict is not None:
-            name = f"{names[number.cell]} {METRICS[number.metric].title}" if several else names[number.cell]
-            detail = f" ({number.verdict.detail})" if number.verdict.detail else ""
-            cells_by_verdict[number.verdict.name].append(f"{name}{detail}")
     for kind in get_args(VerdictName):
-        if cells_by_verdict[kind]:
-            yield f"{kind.capitalize()}, compared with the paper: {'; '.join(cells_by_verdict[kind])}."
+        listed, of_few_runs = list[str](), list[str]()
+        for number in table.numbers.values():
+            if number.verdict is not None and number.verdict.name == kind:
+                name = f"{names[number.cell]} {METRICS[number.metric].title}" if several else names[number.cell]
+                detail = f" ({number.verdict.detail})" if number.verdict.detail else ""
+                (of_few_runs if number.verdict.seeds in FEW_RUNS else listed).append(f"{name}{detail}")
+        listed += of_few_runs[:MAX_LISTED_VERDICTS]
+        if others := of_few_runs[MAX_LISTED_VERDICTS:]:
+            listed.append(f"{len(others)} more on one or two runs (see the CSV file)")
+        if listed:
+            yield f"{kind.capitalize()}, compared with the paper: {'; '.join(listed)}."
     if any(number.verdict and number.verdict.seeds in FEW_RUNS for number in table.numbers.values()):
         yield (
             f"Verdicts on one or two runs assume the paper's spread, ± {PAPER_MAX_HIDDEN_HALF_RANGE} if it prints none."
