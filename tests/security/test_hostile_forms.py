@@ -12,7 +12,7 @@ import yaml
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.tables.latex import escape_latex
-from harness.reporting.tables.markdown import _escape
+from harness.reporting.tables.markdown import escape_markdown
 from tests.support import CHECKOUT
 
 HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")
@@ -40,4 +40,4 @@ def test_text_in_latex_tables_is_escaped() -> None:
 
 def test_text_in_markdown_tables_adds_no_column() -> None:
     """Check that a vertical bar in a label does not add a column to a Markdown table."""
-    assert _escape("a|b || c") == "a\\|b \\|\\| c"
+    assert escape_markdown("a|b || c") == "a\\|b \\|\\| c"
