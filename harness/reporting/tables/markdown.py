@@ -11,7 +11,7 @@ from harness.reporting.tables.text_table import TextCell, build_text_table
 
 # Characters that would end a cell, or begin a formula, emphasis or a link. Those that are harmless, as in `tau_base` or
 # `[64, 32]`, are not escaped, because the terminal shows the same text.
-_MARKUP = re.compile(r"[\\|$*]|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
+_MARKUP = re.compile(r"[|$*]|\\(?![^\W_])|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
 
 
 def render_markdown(table: Table) -> str:
