@@ -104,6 +104,9 @@ own:
     optimizer.weight_decay: {factor: 1.0}
     schedule.epochs: {value: 20}
     schedule.warmup_epochs: {value: 1}
+  byol_r50_1000ep_batch512:   # half the usual batch; with an eighth, as in the paper, the run would need 6,485 updates
+    schedule.update_batch: {value: 64}
+    schedule.statistics_batch: {value: 64}
   byol_r50_1000ep_places365:
     schedule.epochs: {value: 400}   # 400 epochs of 150 images are 468 updates
   simclr_r50_1000ep_places365:

@@ -42,7 +42,7 @@ from harness.reporting.layouts.figure_layout import MAX_COLOURS, AxisLayout
 
 DASHES: Any = (0, (3, 1.5))
 MARGIN_IN, GAP_IN = 0.06, 0.05  # the width of the outer margin, and of the gap between the parts of a figure, in inches
-RING_PANEL_HEIGHT_IN = 1.15
+RING_PANEL_HEIGHT_IN = 1.4
 EVEN_RING_WIDTH = 0.2  # the width of a ring whose sectors all have equally many images; its middle has the radius 1
 RING_DISTANCE = 3.6  # between the centres of two rings
 TITLE_FONT_PT, NOTE_FONT_PT = 8.0, 6.5  # font sizes of titles and notes in points
@@ -129,10 +129,8 @@ def _draw_rings(axes: Axes, axis: AxisLayout, rings: Sequence[Trace]) -> None:
                 colour = PALETTE[ring.style.colour]
                 axes.add_patch(Wedge((centre, 0), 1 + width / 2, *angles, width=width, color=colour, linewidth=0.1))
     edge = RING_DISTANCE / 2
-    axes.set(
-        xlabel=plain_text(axis.title), xlim=(-edge, max(centres, default=4 * RING_DISTANCE) + edge), ylim=(-edge, edge)
-    )
-    axes.set(aspect="equal", yticks=[], frame_on=False)
+    axes.set(xlabel=plain_text(axis.title), xlim=(-edge, max(centres, default=0) + edge), ylim=(-edge, edge))
+    axes.set(aspect="equal", anchor="W", yticks=[], frame_on=False)
     axes.set_xticks(centres, [ring.series for ring in rings])
     axes.tick_params(length=0)
 
