@@ -1,4 +1,4 @@
-"""List every metric that tables can show."""
+"""List every metric that tables can show, and define the counts that figures show as rings."""
 
 from __future__ import annotations
 
@@ -38,6 +38,14 @@ class Metric:
         Return None for a metric in which random guessing has no score, such as a loss.
         """
         return None if self.guesses is None else 100.0 * min(self.guesses, classes) / classes
+
+
+@dataclass(frozen=True)
+class DirectionCounts:
+    """How many representations pointed into each sector of a circle after `update` updates of a pretraining."""
+
+    update: int
+    counts: tuple[int, ...]
 
 
 def held_out_name(metric: str) -> str:

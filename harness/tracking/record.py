@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.core.errors import ConfigError
+from harness.specs.metrics import DirectionCounts
 
 RunState = Literal["running", "done", "failed", "diverged", "retired"]
 FINISHED_STATES: tuple[RunState, ...] = ("done", "diverged")
@@ -30,14 +31,6 @@ class CodeVersion:
 
     commit: str
     code: str = ""
-
-
-@dataclass(frozen=True)
-class DirectionCounts:
-    """How many representations pointed into each sector of a circle after `update` updates of a pretraining."""
-
-    update: int
-    counts: tuple[int, ...]
 
 
 @dataclass(frozen=True, kw_only=True)

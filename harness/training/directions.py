@@ -8,7 +8,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from harness.tracking.record import DirectionCounts
+from harness.specs.metrics import DirectionCounts
 from harness.training.distributed import Ranks
 
 MOMENTS = (1 / 300, 50 / 300, 100 / 300, 200 / 300, 1.0)  # fractions of the training: the RAFT paper's five epochs

@@ -17,9 +17,10 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
+from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import DirectionCounts, Record
+from harness.tracking.record import Record
 from harness.tracking.store import TrackedRun
 
 StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
