@@ -39,9 +39,9 @@ def predict_logits(network: Classifier, view: Tensor) -> Tensor:
 
 def count_updates(spec: FinetuneSpec, images: int) -> int:
     """Return the number of updates: either `steps` of the spec, or its epochs converted to updates."""
-    if spec.epochs is None:
-        assert spec.steps is not None, "a spec must have either epochs or steps"
+    if spec.steps is not None:
         return spec.steps
+    assert spec.epochs is not None, "a spec must have either epochs or steps"
     total = total_updates(spec.epochs, images, spec.batch)
     if total < 1:
         raise ValueError(

@@ -29,7 +29,8 @@ class FinetuneSpec(CandidateSpec):
     computed over `batch` images.
 
     Attributes:
-        steps: the number of updates, if `epochs` is None.
+        epochs: the length of the training. Only a training with `epochs` saves its network for a later test.
+        steps: the number of updates. It takes the place of `epochs` if these are None, and in a rehearsal.
         statistics_steps: how fast the running statistics of batch norm change. If `statistics_steps` is n, each update
             gives the old running statistics a weight of max(1 - n / updates per epoch, 0.9). If `statistics_steps` is
             None, the old running statistics have a weight of 0.9.
@@ -63,9 +64,9 @@ class FinetuneSpec(CandidateSpec):
         return super().length_label if self.epochs is None else f"epochs={self.epochs}"
 
     def trained_images(self, split: str) -> int:
-        if self.epochs is None:
-            return (self.steps or 0) * self.batch
-        return self.epochs * DATASETS[self.data.dataset].images(split)
+        if self.steps is not None:
+            return self.steps * self.batch
+        return (self.epochs or 0) * DATASETS[self.data.dataset].images(split)
 
     def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         return costs.classifier_cost(
@@ -82,7 +83,7 @@ class FinetuneSpec(CandidateSpec):
         )
 
     def for_rehearsal(self) -> Self:
-        return replace(super().for_rehearsal(), epochs=None, hopeless_points=None)
+        return replace(super().for_rehearsal(), hopeless_points=None)
 
     def with_training_images(self, images: str) -> Self:
         """Return a copy of these settings with another split or list of training images.

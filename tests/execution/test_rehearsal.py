@@ -11,11 +11,14 @@ import pytest
 import torch
 import torch.distributed as dist
 
+from harness.config.expand import expand_table
+from harness.config.rehearsal import shorten_for_rehearsal
 from harness.execution import local_copies
 from harness.execution.context import KILLED_FILE, RunContext
 from harness.execution.rehearsal import CheckpointLostError
 from harness.execution.run import DiskFullError, execute_run
 from harness.scheduling.failures import describe_lost_worker
+from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
@@ -51,6 +54,16 @@ def test_a_rehearsed_run_is_interrupted_once(
     expected = total_updates(schedule.epochs, images, schedule.update_batch)
     assert (record.state, record.cost["updates"]) == ("done", expected)
     assert 0 < record.cost["update_s"] < record.cost["wall_s"]
+
+
+def test_a_rehearsed_choice_finds_the_network_of_its_candidate(runs: RunsFolder, place: RunContext) -> None:
+    """Check that short fine-tunings with few labels still save the network that their choice tests (Table 2a)."""
+    (table,) = shorten_for_rehearsal([expand_table("2a", "laptop", seeds=1, cell="supervised_10pct")])
+    replicate = table.replicates[0]
+    write_spec(runs, replicate.subject)
+    records = [execute_run(write_spec(runs, spec), place) for spec in (*replicate.candidates, replicate.evaluation)]
+    assert [record.state for record in records] == ["done"] * 3
+    assert records[0].cost["updates"] == REHEARSED_UPDATES
 
 
 def test_a_missing_checkpoint_is_an_error(runs: RunsFolder, rehearsal: RunContext, tiny: Tiny) -> None:
