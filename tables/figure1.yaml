@@ -18,7 +18,7 @@ panels:
         points:
           - {x: 24, cell: byol_50x1, label: 50-1×, side: right}
           - {x: 94, cell: byol_50x2, label: 50-2×, side: left}
-          - {x: 375, cell: byol_50x4, label: 50-4×, side: below}
+          - {x: 375, cell: byol_50x4}   # nearly on the supervised point, whose label serves both
           - {x: 250, cell: byol_200x2, label: 200-2×, side: left, apart: true}
       - label: Supervised
         table: "9"
