@@ -67,7 +67,8 @@ def test_measurements_cost_less_than_one_percent(profile: str) -> None:
         {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates},
         read_network_costs(),
     )
-    for spec in (one for one in specs if one and one.objective.name != "supervised"):
+    # a learning rate of 0 trains nothing: such a run only measures RAFT's losses of the initial weights, in ten epochs
+    for spec in (one for one in specs if one and one.objective.name != "supervised" and one.optimizer.base_lr):
         work, facts = spec.workload(known, {}), DATASETS[spec.data.dataset]
         encoder, forward = known.encoder_cost(work.shape)
         bank, scored = min(facts.images("train"), max_online_images(spec)), facts.images("valid")
