@@ -100,14 +100,14 @@ def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
         MachineSpeeds(find_machine("cpu", "here")),
     )
     kinds = [run.kind for run in plan.runs]
-    assert kinds.count("pretrain") == 2
+    assert kinds.count("pretrain") == 3  # supervised, SimCLR and BYOL
     assert {kind: kinds.count(kind) for kind in ("segmentation", "choice", "detection", "depth")} == {
-        "segmentation": 4,
-        "choice": 2,
-        "detection": 2,
-        "depth": 2,
+        "segmentation": 6,
+        "choice": 3,
+        "detection": 3,
+        "depth": 3,
     }
-    assert all(kinds[number - 2 : number] == ["segmentation"] * 2 for number in range(12) if kinds[number] == "choice")
+    assert all(kinds[place - 2 : place] == ["segmentation"] * 2 for place, kind in enumerate(kinds) if kind == "choice")
     for run in plan.runs:
         if isinstance(run.spec, SegmentationSpec | DetectionSpec | DepthSpec):
             assert run.spec.updates == run.spec.steps

@@ -103,10 +103,10 @@ def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
 
 
 def test_evaluation_settings_that_became_equal(example: Build) -> None:
-    """Check that a replaced learning rate is reported, except for a row that keeps the paper's value."""
+    """Check that each row reports the learning rate that it would have had at the paper's scale."""
     table = example("detection", "none", "laptop")
     assert told(table, "finetuned")["evaluate.learning_rate"] == (0.001, 0.02)
-    assert "evaluate.learning_rate" not in told(table, "practical"), "this row has the paper's value"
+    assert told(table, "practical")["evaluate.learning_rate"] == (0.003, 0.02)
 
 
 @pytest.mark.parametrize("name", ["5b", "14b", "raft1", "9"])
