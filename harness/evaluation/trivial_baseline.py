@@ -1,7 +1,7 @@
 """Compute what a task gives without looking at the image, and flag the scores of a run that are no better.
 
 The trivial baseline gives the same answer for every image: the most frequent classes, the most frequent class of
-pixels (the background), no detections, or the mean of the training images' depth maps.
+pixels (the background), the mean box of the training images for every class, or the mean of their depth maps.
 """
 
 from __future__ import annotations
@@ -12,21 +12,24 @@ from functools import cache, partial
 
 import numpy as np
 import torch
+from torch import Tensor
 
 from harness.data.loading.dense_loader import DenseLoader, ExampleT, Transform
 from harness.data.loading.depth_frames import DepthTestTransform
 from harness.data.loading.segmentation_crops import SegmentationTestTransform
 from harness.data.storage.prepared_dataset import Dataset
-from harness.data.storage.targets import VOID
+from harness.data.storage.targets import VOID, decode_boxes
 from harness.evaluation.labels import present_classes, read_flags
 from harness.evaluation.metrics.classification import TOP_K, map11
 from harness.evaluation.metrics.depth_errors import DepthTally
+from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.specs.base import RunSpec
 from harness.specs.depth import DepthSpec
+from harness.specs.detection import DetectionSpec
 from harness.specs.metrics import METRICS, trivial_flag
 from harness.specs.segmentation import SegmentationSpec
 
-MEAN_DEPTH_IMAGES = 1000  # the mean depth map is computed from at most this many training images
+MEAN_IMAGES = 1000  # the mean box and the mean depth map are computed from at most this many training images
 
 
 def flag_trivial_scores(scores: Mapping[str, float], spec: RunSpec, dataset: Dataset, threads: int) -> dict[str, bool]:
@@ -55,8 +58,8 @@ def score_trivial_baseline(spec: RunSpec, dataset: Dataset, split: str, threads:
         pixels = np.sum([np.bincount(crop.mask.numpy().ravel(), minlength=VOID + 1)[:VOID] for crop in crops], axis=0)
         # the intersection over union is the share of its pixels for the predicted class, and 0 for all others
         return {"miou": float(100 * pixels.max() / pixels.sum() / np.count_nonzero(pixels))}
-    if dataset.facts.record == "boxes":
-        return {"ap50": 0.0}
+    if isinstance(spec, DetectionSpec):
+        return _score_mean_box(spec, dataset, split, threads)
     if dataset.facts.record == "labels":
         flags = torch.from_numpy(read_flags(dataset, split))
         return {"map11": map11(torch.zeros(flags.shape), flags)}
@@ -65,11 +68,27 @@ def score_trivial_baseline(spec: RunSpec, dataset: Dataset, split: str, threads:
     return accuracies | {"mean_per_class": 100 / int(np.count_nonzero(images))}
 
 
+def _score_mean_box(spec: DetectionSpec, dataset: Dataset, split: str, threads: int) -> dict[str, float]:
+    """Return AP50 on a split if every class is detected in the mean training box, relative to the image's size."""
+
+    def read_objects(_place: int, _number: int, pixels: Tensor, target: bytes) -> tuple[Tensor, Tensor]:
+        height, width = pixels.shape[:2]
+        return torch.from_numpy(decode_boxes(target)), torch.tensor([width, height] * 2, dtype=torch.float64)
+
+    training = _read_examples(dataset, spec.data.train, read_objects, threads, MEAN_IMAGES)
+    mean_box = torch.cat([objects[:, :4] / size for objects, size in training]).mean(0)
+    scenes, classes = list(_read_examples(dataset, split, read_objects, threads)), dataset.classes
+    tally = DetectionTally(len(scenes), classes, classes, mean_box.device)
+    for row, (objects, size) in enumerate(scenes):
+        tally.add(row, (mean_box * size).expand(classes, 4), torch.ones(classes), torch.arange(classes), objects)
+    return tally.results()
+
+
 def _score_mean_depth(spec: DepthSpec, dataset: Dataset, split: str, threads: int) -> dict[str, float]:
     """Return the errors on a split if each pixel gets the mean depth that it has in the training images."""
     transform = DepthTestTransform(spec.frame, spec.crop)
     total, count = torch.zeros(2, *spec.crop, dtype=torch.float64)
-    for frame in _read_examples(dataset, spec.data.train, transform, threads, MEAN_DEPTH_IMAGES):
+    for frame in _read_examples(dataset, spec.data.train, transform, threads, MEAN_IMAGES):
         measured = torch.isfinite(frame.depth) & (frame.depth > 0)
         total += frame.depth.where(measured, 0)
         count += measured

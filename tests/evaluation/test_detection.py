@@ -24,6 +24,7 @@ from harness.data.storage.targets import decode_boxes
 from harness.evaluation.detection import LOSS_NAMES, DetectionExample, DetectionTraining, longest_edge
 from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
+from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.models.faster_rcnn import Detections
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import ResNet, scale_weights
@@ -274,6 +275,14 @@ def constant(scenes: Dataset, tally: DetectionTally) -> float:
         boxes = (mean * torch.tensor([width, height, width, height])).expand(scenes.classes, 4)
         tally.add(row, boxes, torch.ones(scenes.classes), torch.arange(scenes.classes), objects)
     return tally.results()["ap50"]
+
+
+def test_a_score_of_the_mean_box_is_flagged(spec: DetectionSpec, scenes: Dataset) -> None:
+    """Check that a detector is flagged unless it beats the mean box, which finds some objects without any image."""
+    mean_box = constant(scenes, DetectionTally(50, 5, scenes.classes, CPU))
+    assert mean_box > 1
+    assert flag_trivial_scores({"detection.ap50": mean_box}, spec, scenes, 1) == {"trivial.detection.ap50": True}
+    assert flag_trivial_scores({"detection.ap50": mean_box + 0.1}, spec, scenes, 1) == {}
 
 
 def calibrated(scenes: Dataset) -> ResNet:

@@ -87,14 +87,6 @@ def test_the_mean_depth_and_errors_where_lower_is_better(data: Path) -> None:
     assert flag_trivial_scores(better, spec, dataset, 1) == {}
 
 
-def test_no_detections(data: Path) -> None:
-    """Check that an average precision is flagged if tables print it as 0.0."""
-    spec = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
-    dataset = open_for(spec, data)
-    assert flag_trivial_scores({"detection.ap50": 0.04}, spec, dataset, 1) == {"trivial.detection.ap50": True}
-    assert flag_trivial_scores({"detection.ap50": 0.1}, spec, dataset, 1) == {}
-
-
 def test_a_run_records_its_flags(
     runs: RunsFolder, place: RunContext, spec: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
