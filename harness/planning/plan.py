@@ -215,6 +215,8 @@ class _StatusReader:
             record = self._read_record(key)
             if record is None or self._check.is_outdated(record):
                 return "diverged" if self._subject_has_diverged(spec) else OUTDATED if record else "missing", None
+            if record.state in ("retired", "failed") and self._subject_has_diverged(spec):
+                return "diverged", None
         except RecordError:
             return "unreadable", None
         if record.state == "running":
