@@ -5,8 +5,8 @@ and executed again, and a dataset can be prepared again from other files. A reco
 input, under one of these names:
 
 - `run:KEY`: the `output` in the record of a pretraining or a candidate; empty if that run has recorded none.
-- `dataset:NAME:VERSION:SPLIT_ID:STORE`: the images, labels and splits of a prepared dataset. A further `:LIST` stands
-  for a list of its images, such as `simclr-1`.
+- `dataset:NAME:VERSION:SPLIT_ID:STORE:PART`: a part of a prepared dataset. `train` stands for the images and labels of
+  the train and valid splits, `test` for those of the test split, and any other part for a list such as `simclr-1`.
 - `method` and `imported`: the file of an own method, and the weights of an imported encoder. They cannot change,
   because the key depends on them, and a run checks them when it loads them.
 
@@ -35,16 +35,16 @@ from harness.tracking.store import TrackedRun
 OUTDATED: Final = "outdated"
 # the fields by which both a spec and a manifest say which dataset they mean
 DATASET_FIELDS = ("dataset", "version", "split_id", "store")
-_SPLITS = ("train", "valid", "test")
 _RUN_INPUT = re.compile(r"run:([0-9a-f]+)")
 _DATASET_INPUT = re.compile(r"dataset:([\w.-]+):.*")
 
 
 def read_inputs(runs: RunsFolder, spec: RunSpec) -> dict[str, str]:
     """Return the digest of each input of a run as it is now; a dataset that is not prepared is left out."""
-    dataset = ":".join(["dataset", *(str(getattr(spec.data, name)) for name in DATASET_FIELDS)])
+    parts = ["train", spec.training_split, *([] if isinstance(spec, PretrainSpec) else ["test"])]
+    names = [_name_dataset_part(vars(spec.data), part) for part in parts]
     prepared = read_dataset_digests(runs.datasets, spec.data.dataset)
-    inputs = {name: prepared[name] for name in (dataset, f"{dataset}:{spec.training_split}") if name in prepared}
+    inputs = {name: prepared[name] for name in names if name in prepared}
     if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
         inputs["method"] = spec.objective.method.sha256
     subject = subject_key(spec)
@@ -75,15 +75,21 @@ def read_dataset_digests(datasets: Path | None, name: str) -> dict[str, str]:
 
 
 def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
-    """Return the digests of a dataset and of its further lists of images, from the hashes in its manifest.
+    """Return the digest of each part of a dataset, from the hashes in its manifest.
 
     The names of images and classes do not count, because no result depends on them.
     """
-    dataset = ":".join(["dataset", *(str(manifest[name]) for name in DATASET_FIELDS)])
-    files = {name: file["sha256"] for name, file in manifest["files"].items() if name.endswith(".beton")}
+    # manifests of earlier versions have only the hash of the whole file
+    files = {name: file.get("content", file["sha256"]) for name, file in manifest["files"].items()}
     lists = {name: listed["sha256"] for name, listed in manifest["lists"].items()}
-    further = {f"{dataset}:{name}": sha256[:16] for name, sha256 in lists.items() if name not in _SPLITS}
-    return {dataset: _digest([files, [lists[split] for split in _SPLITS]]), **further}
+    training = _digest([files["train.beton"], lists.pop("train"), lists.pop("valid")])
+    testing = _digest([files["test.beton"], lists.pop("test")])
+    parts = {"train": training, "test": testing, **{name: sha256[:16] for name, sha256 in lists.items()}}
+    return {_name_dataset_part(manifest, part): digest for part, digest in parts.items()}
+
+
+def _name_dataset_part(fields: Mapping[str, Any], part: str) -> str:
+    return ":".join(["dataset", *(str(fields[name]) for name in DATASET_FIELDS), part])
 
 
 def output_digest(record: Record) -> str:

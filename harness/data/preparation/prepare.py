@@ -26,7 +26,7 @@ from harness.data.preparation.staging import PrintLine, StagingFolders, explain_
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.readers.digits import read_digits
 from harness.data.readers.own import read_own_images
-from harness.data.storage.beton import ENCODINGS
+from harness.data.storage.beton import ENCODINGS, Beton
 from harness.data.storage.dataset_names import check_own_name, command_to_prepare, dataset_facts, is_generated
 from harness.data.storage.manifest import (
     FORMAT_VERSION,
@@ -243,8 +243,10 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
     """Write all files of a prepared dataset except its manifest, and return the manifest."""
     source, facts = converter.source, converter.facts
     encoding = ENCODINGS[facts.store == "raw"]
+    files = {}
     for file in dict.fromkeys(BETON_BY_SPLIT.values()):
         journal.store(folder / file, encoding, _images_in_file(source, file))
+        files[file] = size_and_sha256(folder / file) | {"content": Beton(folder / file).hash_content()}
     write_durably(
         folder / NAMES_FILE, lambda file: file.writelines(f"{image_name}\n".encode() for image_name in source.names)
     )
@@ -266,7 +268,7 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
         class_counts={split: _count_by_class(source, lists[split]) for split in SPLITS if by_class},
         images=converter.stats.to_manifest(),
         lists={title: save_image_list(folder, title, numbers) for title, numbers in lists.items()},
-        files={file: size_and_sha256(folder / file) for file in (*dict.fromkeys(BETON_BY_SPLIT.values()), NAMES_FILE)},
+        files=files | {NAMES_FILE: size_and_sha256(folder / NAMES_FILE)},
         source=origin,
     )
 

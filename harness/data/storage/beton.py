@@ -5,6 +5,7 @@ The files also contain checksums, which are stored directly before FFCV's table 
 
 from __future__ import annotations
 
+import hashlib
 import os
 import weakref
 import zlib
@@ -110,6 +111,11 @@ class Beton:
     def has_uniform_size(self) -> bool:
         """Return whether all images have the same size."""
         return bool((self.heights == self.heights[0]).all() and (self.widths == self.widths[0]).all())
+
+    def hash_content(self) -> str:
+        """Return a sha256 of the images and labels that does not depend on the order in which they were written."""
+        columns = (self.indices, self.labels, self.heights, self.widths, self.sizes, self._checksums)
+        return hashlib.sha256(np.stack(columns).astype("<i8").tobytes()).hexdigest()
 
     def image_bytes(self, position: int) -> Bytes:
         """Return the bytes of an image without copying them: a JPEG file, or the pixels row by row."""

@@ -31,8 +31,8 @@ class Manifest:
     `counts` has the number of images in each split. If every image has one class, `class_counts` has the number of
     images in each split and class. `images` records how many images were converted (for each original format), how many
     are grey or small, and which were left out (name, split and reason). `lists` has the length and hash of every list
-    of images, and `files` has the size and hash of every file. `source` is the name of the folder with the original
-    files.
+    of images, and `files` has the size and hash of every file, and for files of images the hash of their `content`.
+    `source` is the name of the folder with the original files.
     """
 
     dataset: str
