@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 import pandas as pd
 
-from harness.commands.addresses import address_with_seed, resolve_cell, resolve_run_key
+from harness.commands.addresses import address_with_seed, resolve_cell, resolve_run_key, warn_if_outdated
 from harness.commands.output import print_warning
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
@@ -204,9 +204,10 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
     keys = [resolve_run_key(address, profile, runs)]
     if ":" in address:
         keys.append(resolve_cell(address, profile).replicates[0].evaluation_key)
-    points = [
-        point for key in dict.fromkeys(keys) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
-    ]
+    points = []
+    for key in dict.fromkeys(keys):
+        warn_if_outdated(key, runs)
+        points += MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
     if not points:
         raise ConfigError(f"{address} has reported no metrics yet", _missing_run_remedy(address, profile))
     reports = pd.DataFrame({"step": point.step, "time": point.time_unix_ms, **point.metrics} for point in points)
@@ -242,6 +243,7 @@ def load_encoder(
     size = spec.data.image_size if image_size is None and isinstance(spec, PretrainSpec) else image_size
     if size is None:
         raise ConfigError(f"{address} was not pretrained here", "give the size of its images, such as image_size=224")
+    warn_if_outdated(key, runs)
     return Encoder(network, size)
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from harness.commands.output import print_warning
 from harness.commands.selection import parse_table_names
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.sweep_table import table_and_sweep_names
 from harness.core.errors import ConfigError
+from harness.tracking.inputs import InputCheck
 from harness.tracking.runs_folder import RunsFolder
 
 
@@ -68,3 +70,15 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     raise ConfigError(
         f"{address} matches the keys of {len(matches)} runs, {', '.join(matches[:4])}; give more characters"
     )
+
+
+def is_run_outdated(key: str, runs: RunsFolder) -> bool:
+    """Return whether a run has finished, and something that it was made from has changed since."""
+    record = runs.read(key)
+    return record is not None and InputCheck(runs.read, runs.datasets).is_outdated(record)
+
+
+def warn_if_outdated(key: str, runs: RunsFolder) -> None:
+    """Tell a user who takes the weights or curves of a run that tables leave this run out."""
+    if is_run_outdated(key, runs):
+        print_warning(f"{key} is outdated, because what it was made from has changed; `harness run` executes it again")

@@ -5,14 +5,14 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from dataclasses import asdict
 
-from harness.commands.addresses import resolve_cell, resolve_run_key
+from harness.commands.addresses import is_run_outdated, resolve_cell, resolve_run_key
 from harness.commands.arguments import add_json, add_run_address
 from harness.commands.output import print_json, print_line
 from harness.commands.planning import plan_runs
 from harness.commands.results import read_results_without_sync
 from harness.planning.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
-from harness.tracking.inputs import OUTDATED, InputCheck
+from harness.tracking.inputs import OUTDATED
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -32,8 +32,7 @@ def explain(address: str, profile: str, json: bool) -> int:
     else:
         record = site.runs.read(resolve_run_key(address, profile, site.runs))
         assert record is not None, "resolve_run_key has found the record of this run"
-        outdated = InputCheck(site.runs.read, site.runs.datasets).is_outdated(record)
-        facts = asdict(record) | ({"state": OUTDATED} if outdated else {})
+        facts = asdict(record) | ({"state": OUTDATED} if is_run_outdated(record.key, site.runs) else {})
         text_lines = format_tree(facts, 0)
     if json:
         return print_json(facts)

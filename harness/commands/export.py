@@ -5,7 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.commands.addresses import address_with_seed, resolve_run_key
+from harness.commands.addresses import address_with_seed, resolve_run_key, warn_if_outdated
 from harness.commands.arguments import add_run_address
 from harness.commands.output import print_line
 from harness.planning.site import read_site
@@ -37,4 +37,5 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
 
     site = read_site()
     key = resolve_run_key(address_with_seed(address, seed), profile, site.runs)
+    warn_if_outdated(key, site.runs)
     return exporting.export_encoder(key, form, out, site.runs, print_line)

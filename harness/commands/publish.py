@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from dataclasses import replace
 from pathlib import Path
 
-from harness.commands.addresses import resolve_cell
+from harness.commands.addresses import is_run_outdated, resolve_cell
 from harness.commands.arguments import add_profile
 from harness.commands.datasets import inspect_datasets
 from harness.commands.output import print_line
@@ -65,6 +65,8 @@ def _publish_encoder(address: str, profile: str, licence: str, out: Path) -> Non
     replicates = {replicate.seed: replicate for replicate in (*cell.replicates, chosen)}
     cell = replace(cell, replicates=tuple(replicates.values()))
     site = read_site()
+    if is_run_outdated(chosen.subject_key, site.runs):
+        raise ConfigError(f"{address} is outdated, because its dataset has changed; `harness run` trains it again")
     results = read_results_without_sync(plan_runs([cell], profile, site, measured=False), site)
     with stage_publication(out, optional_files=[exporting.TIMM_CONFIG_FILE]) as staged:
         facts, libraries = exporting.publish_encoder(chosen.subject_key, staged, site.runs)

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 import torch
 
+import harness
+from harness.cli import main
 from harness.core.errors import DataError
 from harness.data.preparation import prepare
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
@@ -164,6 +166,44 @@ def test_results_follow_the_content_of_their_dataset(
     assert read_status(runs, first.key, short[0]) == "outdated"
     assert execute(short[0]).inputs != first.inputs
     assert read_status(runs, first.key, short[0]) == "done"
+
+
+def test_the_order_in_which_images_were_read_outdates_nothing(
+    runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that results survive if the same images are prepared from another layout, such as parquet for folders."""
+    key, file = execute(short[0]).key, tmp_path / "data" / "digits" / "train.beton"
+    first, digits = file.read_bytes(), read_digits()
+    shutil.rmtree(file.parent)
+    backwards = torch.arange(len(digits.labels)).flip(0).numpy()
+    monkeypatch.setattr(prepare, "read_digits", lambda: replace(digits, read_order=backwards))
+    prepare.prepare_dataset("digits", tmp_path / "data", lambda _: None)
+    assert file.read_bytes() != first
+    assert read_status(runs, key, short[0]) == "done"
+
+
+def test_an_outdated_encoder_is_not_handed_out_silently(
+    runs: RunsFolder,
+    short: Tiny,
+    execute: Execute,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Check `harness export`, `load_encoder` and `curves`, which give no number that a table could leave out."""
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    key = execute(short[0]).key
+
+    def count_warnings() -> int:
+        assert main(["export", key, "--out", str(tmp_path / "encoder.safetensors")]) == 0
+        harness.load_encoder(key)
+        harness.curves(key)
+        return capsys.readouterr().err.count(f"{key} is outdated")
+
+    assert count_warnings() == 0
+    prepare_digits(tmp_path / "data", shift=1)
+    assert count_warnings() == 3
 
 
 def test_a_dataset_that_is_replaced_during_a_run_fails_it(

@@ -124,10 +124,21 @@ def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
     runs.write(replace(evaluation, inputs={f"run:{BYOL.subject_key}": "first"}))
     path = own_checkout / "data" / "digits" / "manifest.json"
     manifest = json.loads(path.read_text())
-    manifest["files"]["train.beton"]["sha256"] = 64 * "0"
+    manifest["files"]["train.beton"]["content"] = 64 * "0"
     path.write_text(json.dumps(manifest))
     assert read_status(runs, evaluation.key, BYOL.evaluation) == "outdated"
     assert reported(own_checkout) == ("", "outdated")
+
+
+def test_an_outdated_encoder_is_not_published(
+    runs: RunsFolder, finish: Finish, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that no model card is written for weights that were trained on other images than the card would name."""
+    record = finish(BYOL.subject, output="first")
+    runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))
+    assert main(["publish", "table5b:byol", "--out", str(tmp_path / "published")]) == 2
+    assert "table5b:byol is outdated" in capsys.readouterr().err
+    assert not (tmp_path / "published").exists()
 
 
 def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Finish) -> None:
@@ -147,12 +158,25 @@ def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Fin
     assert drawn() == (False, False)
 
 
-def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Finish) -> None:
+@pytest.mark.parametrize("state", ["done", "retired", "failed"])
+def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Finish, state: str) -> None:
     """Check that the earlier evaluation counts as diverged, and is not planned again and again without an encoder."""
     finish(BYOL.subject, output="first")
-    finish(BYOL.evaluation, results={TOP1: 52.8})
+    finish(BYOL.evaluation, state, results={TOP1: 52.8})
     finish(BYOL.subject, "diverged", output="none")
     assert read_status(runs, BYOL.evaluation_key, BYOL.evaluation) == "diverged"
+
+
+def test_other_test_images_outdate_only_the_evaluation(own_checkout: Path, runs: RunsFolder, finish: Finish) -> None:
+    """Check that mending the labels of the test split does not cost a pretraining, which never reads them."""
+    finish(BYOL.subject, output="first")
+    finish(BYOL.evaluation, results={TOP1: 52.8})
+    path = own_checkout / "data" / "digits" / "manifest.json"
+    manifest = json.loads(path.read_text())
+    manifest["files"]["test.beton"] |= {"content": 64 * "0", "sha256": 64 * "0"}
+    path.write_text(json.dumps(manifest))
+    assert read_status(runs, BYOL.subject_key, BYOL.subject) == "done"
+    assert read_status(runs, BYOL.evaluation_key, BYOL.evaluation) == "outdated"
 
 
 def test_a_further_list_matters_only_to_its_runs(runs: RunsFolder, data: Path) -> None:
