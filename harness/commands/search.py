@@ -208,8 +208,8 @@ def _with_next_trials(draft: SweepDraft, profile: str) -> SweepDraft:
 def _read_scores(draft: SweepDraft, profile: str) -> list[ScoredCombination]:
     """Return the combinations that a search has tried, each with the last accuracy of its training."""
     runs, search = read_site().runs, _search_settings(draft.declared)
-    keys = [replicate.subject_key for replicate in draft.expand(profile).replicates if replicate.cell != UNTRAINED_CELL]
-    scores = [read_accuracies(runs, key, search) for key in keys]
+    trials = [replicate for replicate in draft.expand(profile).replicates if replicate.cell != UNTRAINED_CELL]
+    scores = [read_accuracies(runs, trial.pretraining, search) if trial.pretraining else [] for trial in trials]
     tried = sweep_combinations(draft.declared, draft.document)
     return list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))
 

@@ -12,6 +12,8 @@ from harness.config.sweep_file import sweep_names
 from harness.config.sweep_table import table_and_sweep_names
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
+from harness.planning.site import read_site
+from harness.planning.stopped_trainings import drop_outdated_stops
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from harness.reporting.layouts.table_yaml import table_layout_ids
 
@@ -79,7 +81,10 @@ def expand_tables(selection: TableSelection, profile: str, seeds: int | None) ->
             cells = {reference.cell for reference in references if reference.table == table}
             before = expansions[table].cells if table in expansions else ()
             expansions[table] = _with_cells(expand_table(table, profile, seeds), cells.union(before))
-    return list(expansions.values())
+    return [
+        drop_outdated_stops(expansion, read_site().runs) if expansion.is_sweep else expansion
+        for expansion in expansions.values()
+    ]
 
 
 def filter_cells(expansions: Sequence[ExpandedTable], patterns: Sequence[str]) -> list[ExpandedTable]:

@@ -28,6 +28,8 @@ from harness.config.sweep_file import (
 from harness.config.sweep_table import sweep_combinations, sweep_to_table
 from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
+from harness.planning.site import read_site
+from harness.planning.stopped_trainings import drop_outdated_stops
 from harness.reporting.layouts.sweep_layout import build_sweep_layout
 
 # the settings that say how long a search goes on; all others say what it looks for, and how
@@ -76,7 +78,8 @@ class SweepDraft:
             raise document.error("beside", "names two files with the same name, or a file twice; rename one of them")
         expansion = expand_table_file(*sweep_to_table(declared, document), profile)
         build_sweep_layout(declared, document, expansion)
-        return replace(expansion, stopped_trainings=self.stopped_trainings(profile))
+        expansion = replace(expansion, stopped_trainings=self.stopped_trainings(profile))
+        return drop_outdated_stops(expansion, read_site().runs)
 
 
 def compose_sweep(fields: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:

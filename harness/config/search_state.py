@@ -1,4 +1,4 @@
-"""Read what a search remembers between its starts: the trainings that it stopped, and the time that it took."""
+"""Read what a search remembers between its starts: the trainings that it stopped, on which inputs, and its time."""
 
 from __future__ import annotations
 
@@ -22,6 +22,16 @@ def stopped_trainings_path(name: str, profile: str) -> Path:
 def read_stopped_trainings(name: str, profile: str) -> dict[str, int]:
     """Return after how many updates a search has stopped trainings, by the key of the training."""
     return _read_search_state(stopped_trainings_path(name, profile), dict[str, int])
+
+
+def judged_inputs_path(name: str, profile: str) -> Path:
+    """Return the path of the file that says on which inputs a search has decided to stop trainings."""
+    return sweep_folder(name) / profile / "judged_inputs.json"
+
+
+def read_judged_inputs(name: str, profile: str) -> dict[str, str]:
+    """Return the digests that the inputs of a search's trainings had when it stopped some of them."""
+    return _read_search_state(judged_inputs_path(name, profile), dict[str, str])
 
 
 def elapsed_hours_path(name: str, profile: str) -> Path:

@@ -20,15 +20,17 @@ from harness.config.expand import expand_table
 from harness.config.search_space import SearchConfig
 from harness.config.search_state import (
     elapsed_hours_path,
+    judged_inputs_path,
     read_elapsed_hours,
-    read_stopped_trainings,
     stopped_trainings_path,
 )
 from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_names
 from harness.core.atomic_write import write_json
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.progress import run_title
+from harness.planning.stopped_trainings import drop_outdated_stops, read_training_inputs
 from harness.scheduling.search_algorithms import read_accuracies
+from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 
@@ -49,7 +51,7 @@ class _Training:
     """
 
     trial_id: str
-    updates: int
+    spec: PretrainSpec
     run: PlannedRun | None
     reached: list[tuple[int, float]] = field(default_factory=list)
     passed: int = 0
@@ -80,16 +82,15 @@ class EarlyStopper:
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
         self._fractions, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
         missing = {run.key: run for run in plan.missing}
+        expansion = drop_outdated_stops(expand_table(name, plan.profile), runs)
         self._trainings = {
-            replicate.subject_key: _Training(
-                replicate.subject_key, int(spec.updates), missing.get(replicate.subject_key)
-            )
-            for replicate in expand_table(name, plan.profile).replicates
+            replicate.subject_key: _Training(replicate.subject_key, spec, missing.get(replicate.subject_key))
+            for replicate in expansion.replicates
             if (spec := replicate.pretraining)
         }
         self._stoppable = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
         self._not_started = {key for key in self._stoppable if missing[key].status == "missing"}
-        self._stopped = read_stopped_trainings(name, plan.profile)
+        self._stopped, self._inputs = dict(expansion.stopped_trainings), read_training_inputs(expansion, runs)
         self._earlier_hours = read_elapsed_hours(name, plan.profile)
         # for each rung, the position of the training that is judged next
         self._next_to_judge = [0] * len(self._fractions)
@@ -144,13 +145,13 @@ class EarlyStopper:
         ]
 
     def _rung_update(self, training: _Training, rung: int) -> int:
-        return int(self._fractions[rung] * training.updates)
+        return int(self._fractions[rung] * int(training.spec.updates))
 
     def _read_rungs(self, training: _Training) -> None:
         """Add the rungs that a training has reached, with the first accuracy from the rung's update on."""
         # if storage does not answer, the training continues to its next measurement, and is then read again
         with suppress(OSError, RecordError):
-            points = read_accuracies(self._runs, training.trial_id, self._search)
+            points = read_accuracies(self._runs, training.spec, self._search)
             for rung in range(len(training.reached), len(self._fractions)):
                 training.reached += [point for point in points if point[0] >= self._rung_update(training, rung)][:1]
 
@@ -186,6 +187,8 @@ class EarlyStopper:
             self._trainings[key].run = None
         with suppress(OSError):  # if the file cannot be written, the next driver comes to the same decisions
             write_json(stopped_trainings_path(self._name, self._profile), self._stopped)
+            # written second, so that a crash cannot leave earlier decisions with the present inputs
+            write_json(judged_inputs_path(self._name, self._profile), self._inputs)
 
 
 def make_early_stoppers(plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> list[EarlyStopper]:

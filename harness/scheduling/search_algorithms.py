@@ -11,6 +11,9 @@ import numpy as np
 
 from harness.config.search_space import RUNG_METRICS, SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.tracking.inputs import inputs_differ, read_inputs
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 
@@ -21,8 +24,15 @@ MAX_DRAWS = 100  # how many times a combination is drawn again if it has been tr
 ScoredCombination = tuple[Mapping[str, Any], float | None]
 
 
-def read_accuracies(runs: RunsFolder, key: str, search: SearchConfig) -> list[tuple[int, float]]:
-    """Return the accuracies that a training of a search has reported so far, each after its number of updates."""
+def read_accuracies(runs: RunsFolder, spec: PretrainSpec, search: SearchConfig) -> list[tuple[int, float]]:
+    """Return the accuracies that a training of a search has reported so far, each after its number of updates.
+
+    A training whose inputs have changed has none, because it will start again.
+    """
+    key = run_key(spec)
+    record = runs.read(key)
+    if record is not None and inputs_differ(record.inputs, read_inputs(runs, spec)):
+        return []
     name, points = RUNG_METRICS[search.metric], MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
     return [(point.step, point.metrics[name]) for point in points if name in point.metrics]
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import random
+import shutil
 import time
 import uuid
 from collections.abc import Callable
@@ -16,6 +18,8 @@ import pytest
 pytest.importorskip("ray.tune")
 
 from harness.cli import main
+from harness.commands.selection import expand_tables, parse_table_names
+from harness.commands.sweep_declaration import open_sweep
 from harness.config.expand import expand_table
 from harness.config.search_state import stopped_trainings_path
 from harness.execution.run_observer import RunObserver
@@ -24,6 +28,10 @@ from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.early_stopping import make_early_stoppers
 from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import STOPPED, Scheduler
+from harness.specs.base import RunSpec
+from harness.specs.datasets import MANIFEST
+from harness.tracking.attempt import must_start_again
+from harness.tracking.inputs import read_inputs
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
@@ -41,6 +49,7 @@ class Driver:
     def __init__(self, planned: Callable[..., Plan], runs: RunsFolder, write: Callable[..., Record]) -> None:
         self.planned, self.runs, self.write = planned, runs, write
         self.said: list[str] = []
+        self.scores = SCORES
         self.ends: dict[str, str] = {}  # the states of the runs that end before their first measurement
 
     def declare(self, *options: str) -> None:
@@ -52,7 +61,8 @@ class Driver:
 
     def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
         """Start the sweep, or start it again as after a crash of its driver."""
-        self.plan = plan = self.planned(*(replace(expand_table("mine", "laptop"), table=name) for name in tables))
+        (expansion,) = expand_tables(parse_table_names(["mine"]), "laptop", None)
+        self.plan = plan = self.planned(*(replace(expansion, table=name) for name in tables))
         (self.search,) = make_early_stoppers(plan, self.runs, self.said.append)
         self.running: dict[str, dict[str, Any]] = {}
         self.scheduler = Scheduler(
@@ -79,17 +89,21 @@ class Driver:
             self.scheduler.on_trial_complete(trial, {"state": self._attempt(self.running.pop(trial))})
 
     def _attempt(self, config: dict[str, Any]) -> str:
-        key = config["key"]
+        key, spec = config["key"], self.plan.specs[config["key"]]
+        assert isinstance(spec, RunSpec)
+        inputs, earlier = read_inputs(self.runs, spec), self.runs.read(key)
+        if earlier is not None and must_start_again(earlier, inputs):
+            shutil.rmtree(self.runs.run_folder(key))
         if key in self.keys and key not in self.ends:
-            self.write(self.plan.specs[key], "running")
+            self.write(spec, "running", inputs=inputs)
             observer = RunObserver(self.runs.attempt_folder(key), lambda: None, rung_update=config["rung_update"])
-            for update, score in list(zip(UPDATES, SCORES[self.keys.index(key)], strict=True))[self.made(key) :]:
+            for update, score in list(zip(UPDATES, self.scores[self.keys.index(key)], strict=True))[self.made(key) :]:
                 observer.report(update - 1, {"pretrain.loss": 1.0})
                 assert not observer.stopping()
                 observer.report(update, {"pretrain.knn_valid": score, "pretrain.knn_valid_top5": 100 - score})
                 if observer.stopping():
                     return STOPPED
-        return self.write(self.plan.specs[key], self.ends.get(key, "done")).state
+        return self.write(spec, self.ends.get(key, "done"), inputs=inputs).state
 
     def made(self, key: str) -> int:
         """Return how many tenths of its updates a training has made."""
@@ -179,6 +193,40 @@ def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.Captu
     capsys.readouterr()
     assert main(["report", "mine"]) == 0
     assert capsys.readouterr().out.count("| 82 ") == asha(SCORES).count(2)
+
+
+@pytest.mark.parametrize("trained_by_another_table", [False, True])
+def test_a_search_is_judged_again_on_replaced_images(
+    driver: Driver, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trained_by_another_table: bool
+) -> None:
+    """Check that no accuracy or decision outlives the dataset, even if another table has begun the trainings again."""
+    driver.runs.datasets = shutil.copytree(data, tmp_path / "data")
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    driver.declare()
+    driver.start()
+    driver.work()
+    assert len(open_sweep("mine").expand("laptop").stopped_trainings) == TRIALS - asha(SCORES).count(10)
+
+    path = tmp_path / "data" / "digits" / MANIFEST
+    manifest = json.loads(path.read_text())
+    manifest["lists"]["train"]["sha256"] = "0" * 64
+    path.write_text(json.dumps(manifest))
+    driver.scores = 100 - SCORES
+    if trained_by_another_table:
+        for replicate in expand_table("mine", "laptop").replicates:
+            if spec := replicate.pretraining:
+                shutil.rmtree(driver.runs.run_folder(replicate.subject_key))
+                driver.write(spec, "running", inputs=read_inputs(driver.runs, spec))
+    driver.start()
+    assert {run.key for run in driver.plan.missing} >= set(driver.keys)
+    assert not open_sweep("mine").expand("laptop").stopped_trainings
+    driver.work(attempts=4)
+    driver.start()
+    driver.work()
+    expected = asha(100 - SCORES)
+    assert driver.tenths() == expected != asha(SCORES)
+    stopped = {key: UPDATES[end - 1] for key, end in zip(driver.keys, expected, strict=True) if end < 10}
+    assert open_sweep("mine").expand("laptop").stopped_trainings == stopped
 
 
 def test_trainings_of_other_tables_go_on(driver: Driver) -> None:
