@@ -103,12 +103,17 @@ def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], start_time: f
 
     If two processes have sent the same run at the same time, MLflow may contain it twice. If two copies of a run have
     the same start time, the copy with the smaller id is chosen.
+
+    Without `start_time`, the latest copy that is finished or retired is chosen. Copies that it has superseded stay
+    finished in MLflow, and must not return when it is retired. A later copy that is running or has failed may be
+    another user's, and says nothing against a result.
     """
     if start_time is not None:
         return min((run for run, tags in runs if tags.get(STARTED_TAG) == repr(start_time)), default=None)
 
     def place(run: tuple[str, Mapping[str, str]]) -> tuple[bool, float, str]:
-        return run[1].get(_STATE_TAG) not in FINISHED_STATES, -float(run[1].get(STARTED_TAG, 0.0)), run[0]
+        settled = run[1].get(_STATE_TAG) in (*FINISHED_STATES, "retired")
+        return not settled, -float(run[1].get(STARTED_TAG, 0.0)), run[0]
 
     return min(runs, key=place, default=("", {}))[0] or None
 

@@ -65,7 +65,7 @@ class TrackingStore(Protocol):
         Args:
             keys: the keys of the requested runs.
             start_times: the start time of each run in Unix seconds. Without it, if several runs have the same key,
-                the latest finished run is preferred.
+                the latest run that is finished or retired is preferred.
 
         """
         ...

@@ -78,3 +78,24 @@ def test_a_number_changed_by_hand_is_replaced(store: Any, tmp_path: Path, record
     assert (mended.results, mended.intact) == ({"top1": 70.5}, True)
     assert sync_runs(runs, store, [key], warn=said.append) == []
     assert len(said) == 1
+
+
+@pytest.mark.parametrize(
+    ("states", "shown"),
+    [
+        (("done", "retired"), 1),
+        (("done", "retired", "running"), 1),
+        (("retired", "done"), 1),
+        (("done", "running", "failed"), 0),
+    ],
+)
+def test_which_copy_counts_without_a_home(
+    database: str, tmp_path: Path, record: Make, states: tuple[str, ...], shown: int
+) -> None:
+    """Check that retiring a run revives no earlier result, and that a later unfinished run hides none."""
+    store, runs, key = open_tracking_store(database), RunsFolder(tmp_path), "-".join(states)
+    for number, state in enumerate(states):
+        runs.write(record(key, state=state, started_unix_s=number + 1.0, results={"top1": 52.8 - number}))
+        sync_runs(runs, store, [key])
+    found = LiveResults(store, None).find([key])[key]
+    assert (found.state, found.results) == (states[shown], {"top1": 52.8 - shown})
