@@ -1,8 +1,9 @@
-"""Plant a module of every name in the working folder, as a download may do, and check that none is executed."""
+"""Plant modules, settings and libraries in the working folder, as a download may do, and check that none is used."""
 
 from __future__ import annotations
 
 import json
+import os
 import pkgutil
 import shutil
 import subprocess
@@ -17,7 +18,7 @@ from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.specs.run_key import run_key, to_json_value
-from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support import CHECKOUT, GOLDEN_FOLDER, python_path
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 from tests.support.programs.ports import free_port
@@ -38,6 +39,11 @@ if __name__ == "__main__":
     for words, code, variables in json.loads(sys.argv[1]):
         with patch.dict(os.environ, variables):
             assert main(words) == code, words
+"""
+# numba reads its settings when it is imported, and again whenever it compiles.
+COMPILE = """
+import harness.data.native.jit_cache, numba
+print(repr(numba.config.CACHE_DIR), numba.njit(lambda: 1)(), repr(numba.config.CACHE_DIR))
 """
 NO_RAY = {"RAY_ADDRESS": "127.0.0.1:1"}
 # The arguments, exit code and variables of each verb. Only the sweep starts Ray, with two workers so that Ray Train is
@@ -75,6 +81,15 @@ def plant_modules(folder: Path) -> Path:
     for name in {*sys.stdlib_module_names, *(module.name for module in pkgutil.iter_modules())} - {"harness"}:
         (folder / f"{name}.py").write_text(PLANTED.format(evidence=str(evidence)))
     return evidence
+
+
+def run_python(code: str, folder: Path) -> str:
+    """Return what a new Python prints in a folder, without the variables that would hide the files in this folder."""
+    variables = {
+        name: value for name, value in os.environ.items() if name not in ("NUMBA_CACHE_DIR", "LD_LIBRARY_PATH")
+    }
+    command, variables = [sys.executable, "-P", "-c", code], {**variables, **python_path(CHECKOUT)}
+    return subprocess.run(command, cwd=folder, env=variables, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
 def test_no_verb_is_forgotten() -> None:
@@ -149,3 +164,18 @@ def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyP
         harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.9]})
     subprocess.call(child)
     assert evidence.read_text().startswith("multiprocessing ")
+
+
+@pytest.mark.parametrize("earlier", ["", "import numba"], ids=["command", "notebook"])
+def test_the_settings_of_numba(earlier: str, tmp_path: Path) -> None:
+    """Check that a file cannot choose numba's cache, whose files are pickles, even if a notebook has imported numba."""
+    pytest.importorskip("numba")
+    (tmp_path / ".numba_config.yaml").write_text("cache_dir: planted")
+    assert run_python(earlier + COMPILE, tmp_path).split() == ["''", "1", "''"]
+
+
+@pytest.mark.ffcv
+def test_ffcv_does_not_read_the_settings_of_numba(tmp_path: Path) -> None:
+    """Check the import of numba for FFCV, with a file that is an error as soon as it is parsed."""
+    (tmp_path / ".numba_config.yaml").write_text("[")
+    assert run_python("import harness.data.loading.ffcv_reader; print('imported')", tmp_path) == "imported\n"

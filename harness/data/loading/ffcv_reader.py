@@ -21,14 +21,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from unittest.mock import patch
 
-import numba.typed
 import numpy as np
+
+from harness.data.native import numba, turbojpeg
 
 # While FFCV is imported, Python's dictionaries replace numba's, which every process would take four seconds to compile.
 # FFCV also starts numba's pool of threads, even for a single thread. If this happens outside the main thread, the pool
 # prints a warning at every later fork. So FFCV gets a function that starts the pool only for several threads.
 with (
-    patch.object(numba.typed, "Dict", dict),
+    patch("numba.typed.Dict", dict),
     patch.object(numba, "set_num_threads", lambda threads, start=numba.set_num_threads: threads > 1 and start(threads)),
 ):
     import ffcv
@@ -50,7 +51,6 @@ from harness.data.loading.batch import (
     assemble_batch,
     batch_requests,
 )
-from harness.data.native import turbojpeg
 from harness.data.storage.beton import Beton
 
 PREFETCH_BATCHES = 3  # number of batches that are prepared in advance
