@@ -1,4 +1,4 @@
-"""Keep the working folder off the module path of the processes that the harness starts.
+"""Keep the working folder off the module path and the library path of the processes that the harness starts.
 
 `python -c` and `python -m` look for modules in the working folder first, and multiprocessing, torch, Ray and MLflow all
 start Python in this way. In a downloaded folder, they would execute a file such as multiprocessing.py.
@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from harness.core.paths import PACKAGE_FOLDER
 
 SAFE_PATH_VARIABLE = "PYTHONSAFEPATH"  # has the effect of `python -P` on a process and all processes that it starts
+LIBRARY_PATH_VARIABLE = "LD_LIBRARY_PATH"
 
 
 def runs_from_working_folder() -> bool:
@@ -39,3 +40,21 @@ def hide_working_folder() -> Iterator[None]:
         yield
     finally:
         os.environ.pop(SAFE_PATH_VARIABLE, None)
+
+
+@contextmanager
+def keep_library_path() -> Iterator[None]:
+    """Undo what imports within this context do to the path on which new processes look for shared libraries.
+
+    OpenCV puts its own folder and a colon before the path. If the path was empty, this leaves an empty entry, which
+    means the working folder.
+    """
+    before = os.environ.get(LIBRARY_PATH_VARIABLE)
+    os.environ[LIBRARY_PATH_VARIABLE] = before or os.devnull  # for processes that start before the context ends
+    try:
+        yield
+    finally:
+        if before is None:
+            del os.environ[LIBRARY_PATH_VARIABLE]
+        else:
+            os.environ[LIBRARY_PATH_VARIABLE] = before

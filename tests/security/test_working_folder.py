@@ -179,3 +179,11 @@ def test_ffcv_does_not_read_the_settings_of_numba(tmp_path: Path) -> None:
     """Check the import of numba for FFCV, with a file that is an error as soon as it is parsed."""
     (tmp_path / ".numba_config.yaml").write_text("[")
     assert run_python("import harness.data.loading.ffcv_reader; print('imported')", tmp_path) == "imported\n"
+
+
+@pytest.mark.ffcv
+def test_ffcv_leaves_the_library_path(tmp_path: Path) -> None:
+    """Check that programs which start after FFCV's import do not look for libraries in the working folder."""
+    (tmp_path / "libc.so.6").write_text("no program that loads this file can start")
+    code = "import os, harness.data.loading.ffcv_reader; print(os.system('true'), os.getenv('LD_LIBRARY_PATH'))"
+    assert run_python(code, tmp_path) == "0 None\n"

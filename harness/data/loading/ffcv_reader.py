@@ -23,12 +23,14 @@ from unittest.mock import patch
 
 import numpy as np
 
+from harness.core.working_folder import keep_library_path
 from harness.data.native import numba, turbojpeg
 
 # While FFCV is imported, Python's dictionaries replace numba's, which every process would take four seconds to compile.
 # FFCV also starts numba's pool of threads, even for a single thread. If this happens outside the main thread, the pool
 # prints a warning at every later fork. So FFCV gets a function that starts the pool only for several threads.
 with (
+    keep_library_path(),  # FFCV imports OpenCV
     patch("numba.typed.Dict", dict),
     patch.object(numba, "set_num_threads", lambda threads, start=numba.set_num_threads: threads > 1 and start(threads)),
 ):
