@@ -8,6 +8,7 @@ names. Datasets with the same `split_id` are therefore equal.
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -114,15 +115,17 @@ def _list_folder(root: Path, say: Callable[[str], None]) -> _OwnImages:
 
 
 def _find_files(patterns: Sequence[str]) -> list[Path]:
-    return sorted({Path(file) for pattern in patterns for file in glob(pattern, recursive=True)})
+    """Return the files that patterns match, where an existing path means itself; raise DataError if one has none."""
+    matches = {pattern: [pattern] if os.path.exists(pattern) else glob(pattern, recursive=True) for pattern in patterns}
+    if unmatched := [pattern for pattern, files in matches.items() if not files]:
+        raise DataError(f"there is no file {' or '.join(unmatched)}", "correct --parquet")
+    return sorted({Path(file) for files in matches.values() for file in files})
 
 
 def _list_parquet(patterns: Sequence[str], say: Callable[[str], None]) -> _OwnImages:
     from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
     files = _find_files(patterns)
-    if not files:
-        raise DataError(f"there is no file {_describe_input(patterns)}")
     rows = ParquetImages(files, MAX_IMAGES, DataError)
     labels: list[Any] = [label for column in rows.columns for label in column.to_pylist()]
     unlabelled = next((row for row, label in enumerate(labels) if label is None or label == -1), None)

@@ -43,6 +43,22 @@ def write_shards(folder: Path, *class_lists: tuple[str, ...]) -> list[str]:
     return files
 
 
+@pytest.mark.parametrize("typo", ["typo.parquet", "typo-*.parquet"])
+def test_a_pattern_without_a_file_is_refused(folder: Path, typo: str) -> None:
+    """Check that a mistyped name among correct ones does not give a dataset with fewer images."""
+    with pytest.raises(DataError, match="there is no file") as refusal:
+        read([*write_shards(folder, CLASSES), str(folder / typo)])
+    assert typo in str(refusal.value)
+    assert "part-0" not in str(refusal.value)
+
+
+def test_the_name_of_a_file_is_not_a_pattern(folder: Path) -> None:
+    """Check that a file with brackets in its name is read, and not the file that this name matches as a pattern."""
+    first, second = write_shards(folder, CLASSES, CLASSES)
+    bracketed = Path(second).rename(folder / "part-[0].parquet")
+    assert read_own_images([first, str(bracketed)], print)[1] == read_own_images(folder, print)[1]
+
+
 def test_each_parquet_file_has_its_own_class_list(folder: Path) -> None:
     """Check that images keep their classes if the files list them in different orders, or list only some of them."""
     source, said = read(write_shards(folder, CLASSES[::-1], CLASSES, ("tulip", "daisy")))
