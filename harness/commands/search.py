@@ -19,6 +19,7 @@ from harness.commands.sweep_declaration import (
     SweepDraft,
     compose_sweep,
     draft_sweep,
+    keep_search_seeds,
     open_sweep,
     save_sweep,
 )
@@ -147,7 +148,7 @@ def draft_search(fields: Mapping[str, Any], name: str | None, profile: str) -> S
 
 
 def _change_length(options: SweepOptions, fields: Mapping[str, Any]) -> SweepDraft:
-    """Return a saved search, with another number of trials, budget or seeds if requested."""
+    """Return a saved search, with another number of trials, another budget or more seeds if requested."""
     name = str(options.what)
     draft = open_sweep(name)
     if draft.declared.search is None:
@@ -156,7 +157,7 @@ def _change_length(options: SweepOptions, fields: Mapping[str, Any]) -> SweepDra
         changeable = "--trials, --budget-gpu-hours, --budget-hours and --seeds"
         raise ConfigError(f"search '{name}' exists, and only {changeable} can be changed; name a recipe instead")
     budget = {"budget_gpu_hours": None} if "trials" in fields else {}  # a number of trials replaces a budget
-    changed = replace(draft.declared.search, **{**budget, **fields})
+    changed = keep_search_seeds(replace(draft.declared.search, **{**budget, **fields}), draft.declared.search)
     return replace(draft, declared=replace(draft.declared, search=changed))
 
 

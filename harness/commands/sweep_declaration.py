@@ -12,6 +12,7 @@ import yaml
 from harness.config.expand import expand_table_file
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import experiment_file_names
+from harness.config.search_space import SearchConfig
 from harness.config.search_state import read_stopped_trainings, stopped_trainings_path
 from harness.config.sweep_file import (
     SWEEP_OPTIONS,
@@ -127,18 +128,24 @@ def draft_sweep(declared: SweepFile, document: SweepDocument) -> SweepDraft:
         assert known.saved is not None, "the sweep was read from its folder"
         # a search chooses its combinations itself, and keeps those that it has tried
         paired = known.saved.paired if declared.search and not declared.paired else declared.paired
-        renamed = replace(asked, sweep=known.saved.sweep, paired=paired)
+        search = keep_search_seeds(declared.search, known.saved.search)
+        renamed = replace(asked, sweep=known.saved.sweep, paired=paired, search=search)
         if renamed == known.saved:
             return known
         if options := _conflicting_options(known.saved, renamed, document):
             refusal = refusal or f"'{renamed.sweep}' differs in {', '.join(options)} and stays as it is"
         else:
-            extended = replace(declared, sweep=renamed.sweep, paired=paired, best_of=None)
+            extended = replace(declared, sweep=renamed.sweep, paired=paired, search=search, best_of=None)
             extensions.append(SweepDraft(extended, document, known.saved))
     if extensions:
         return extensions[-1]
     new = replace(declared, sweep=unused_sweep_name(declared.sweep), best_of=None)
     return SweepDraft(new, document, None, refusal if new.sweep != declared.sweep else "")
+
+
+def keep_search_seeds(asked: SearchConfig | None, saved: SearchConfig | None) -> SearchConfig | None:
+    """Return the requested search with at least as many seeds as the saved one, so that no result is dropped."""
+    return replace(asked, seeds=max(asked.seeds, saved.seeds)) if asked and saved else asked
 
 
 def _conflicting_options(saved: SweepFile, asked: SweepFile, document: SweepDocument) -> list[str]:

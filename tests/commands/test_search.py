@@ -83,6 +83,19 @@ def test_a_repeated_search_with_other_values(
     assert executed == [("mine", 2), ("mine-best", 1), ("mine", 3), ("mine-best", 1), ("mine-2", 2), ("mine-2-best", 1)]
 
 
+@pytest.mark.parametrize("search", [["mine"], ["byol_r50_300ep", *OVER, "--name", "mine"]], ids=["name", "recipe"])
+def test_a_repeated_search_keeps_its_seeds(
+    search: list[str], executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that fewer --seeds take no result out of the table of the best combination, and that more add some."""
+    assert main(["search", "byol_r50_300ep", *OVER, "--name", "mine", "--trials", "2", "--seeds", "2"]) == 0
+    assert main(["search", *search, "--trials", "2", "--seeds", "1"]) == 0
+    assert "this continues the search 'mine'" in capsys.readouterr().out
+    assert main(["search", *search, "--trials", "3", "--seeds", "1"]) == 0
+    assert main(["search", *search, "--trials", "3", "--seeds", "3"]) == 0
+    assert [seeds for name, seeds in executed if name == "mine-best"] == [2, 2, 2, 3]
+
+
 def test_a_search_keeps_a_sweep_with_the_name_of_its_best(
     executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
 ) -> None:
