@@ -111,8 +111,6 @@ def search(
     searches. The best combination becomes a sweep of its own, whose name is that of the search followed by `-best`.
     """
     options = SweepOptions(**of_sweep)
-    if options.what is None:
-        return list_sweeps()
     fields: dict[str, Any] = {
         "over": parse_setting_values("--over", over),
         "algorithm": algorithm,
@@ -121,6 +119,10 @@ def search(
     fields |= {"seeds": seeds, "trials": trials, "budget_gpu_hours": budget_gpu_hours}
     fields |= {"budget_hours": budget_hours, "metric": metric}
     fields = {name: value for name, value in fields.items() if value}
+    if options.what is None:
+        if fields or options.declaration() or options.name:
+            raise ConfigError("name a recipe or a search", "`harness search` without arguments lists the searches")
+        return list_sweeps()
     if options.what in sweep_names():
         draft = _with_missing_trials(_change_length(options, fields), options.profile)
     else:
@@ -153,7 +155,7 @@ def _change_length(options: SweepOptions, fields: Mapping[str, Any]) -> SweepDra
     draft = open_sweep(name)
     if draft.declared.search is None:
         raise ConfigError(f"'{name}' is a sweep, whose values are listed; `harness sweep {name}` continues it")
-    if set(fields).difference(SEARCH_LENGTH_SETTINGS) or len(options.declaration()) > 1:
+    if set(fields).difference(SEARCH_LENGTH_SETTINGS) or len(options.declaration()) > 1 or options.name:
         changeable = "--trials, --budget-gpu-hours, --budget-hours and --seeds"
         raise ConfigError(f"search '{name}' exists, and only {changeable} can be changed; name a recipe instead")
     budget = {"budget_gpu_hours": None} if "trials" in fields else {}  # a number of trials replaces a budget

@@ -61,12 +61,15 @@ def add_arguments(parser: ArgumentParser) -> None:
 def sweep(**arguments: Any) -> int:
     """Declare a sweep or find an existing one, execute its missing runs, and write its table, figure and page."""
     options = SweepOptions(**arguments)
+    fields = options.declaration()
     if options.what is None:
+        if fields or options.name or options.write:
+            raise ConfigError("name a recipe, a file or a sweep", "`harness sweep` without arguments lists the sweeps")
         return list_sweeps()
     known = options.what in sweep_names()
-    fields = options.declaration()
     if known or options.what.endswith((".yaml", ".yml")):
-        if extra := ", ".join(SWEEP_OPTIONS[key] for key in fields if key != "recipe"):
+        given = [*fields, "sweep"] if options.name else [*fields]
+        if extra := ", ".join(SWEEP_OPTIONS[key] for key in given if key != "recipe"):
             raise ConfigError(f"{options.what} already says what to compare; leave out {extra}, or name a recipe")
         declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
     else:

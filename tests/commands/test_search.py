@@ -146,6 +146,8 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
         (["supervised_r50", *OVER[:2]], "supervised_r50 on digits: a search compares trainings by their nearest"),
         (["known", "--over", "optimizer.base_lr=log:1:2"], "search 'known' exists, and only --trials, --budget"),
         (["byol_r50_300ep", *OVER, "--metric", "linear_imagenet.top1"], "--metric linear_imagenet.top1: trainings do"),
+        (["known", "--name", "other"], "search 'known' exists, and only --trials, --budget"),
+        (["--trials", "3"], "name a recipe or a search; `harness search` without arguments lists"),
         (["listed"], "'listed' is a sweep, whose values are listed; `harness sweep listed` continues it"),
     ],
 )
