@@ -51,7 +51,7 @@ def _compare(first: Path, second: Path, names: Sequence[str], profile: str, out:
         comparison.add_row(*rows[-1])
     print_line(f"first: {first}, second: {second}, difference: second - first")
     print_table(comparison)
-    notes = explain_marks(numbers[name].marks for numbers in (before, after) for name in common)
+    notes = explain_marks([numbers[name] for numbers in (before, after) for name in common])
     for note in notes:
         print_line(note)
     if left := len(before.keys() ^ after.keys()):

@@ -12,7 +12,7 @@ from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.page import template_environment
 from harness.reporting.tables.collect import collect_results
-from harness.reporting.tables.marks import MarkCounts, count_marks, explain_marks, format_marks
+from harness.reporting.tables.marks import MarkCounts, count_marks, format_marks, used_marks
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results
@@ -77,7 +77,10 @@ def render_model_card(
             seed: {metric: f"{value:.5g}{format_marks(marks[seed][metric], 1)}" for metric, value in of_seed.items()}
             for seed, of_seed in numbers.items()
         },
-        mark_notes=explain_marks((counts for of_seed in marks.values() for counts in of_seed.values()), seeds=""),
+        mark_notes=[
+            f"{mark.symbol} {mark.explain()}."
+            for mark in used_marks(counts for of_seed in marks.values() for counts in of_seed.values())
+        ],
         metrics=dict.fromkeys(metric for of_seed in numbers.values() for metric in of_seed),
         settings=_yaml(replicate.settings),
     )

@@ -44,14 +44,17 @@ def build_figure(figure: FigureLayout, tables: Mapping[str, Table], curves: Curv
 
 def _mark_notes(panels: Sequence[PanelData], tables: Mapping[str, Table]) -> Iterator[str]:
     """Yield a note for each mark, which names the cells whose drawn values have it."""
-    traces = (trace for panel in panels for trace in panel.traces if trace.side == "ours")
+    traces = [trace for panel in panels for trace in panel.traces if trace.side == "ours"]
     points = [point for trace in traces for point in trace.points if point.y is not None]
+    # curves and rings show what the seeds have reported; only the other points are the means of a table
+    means = [point for trace in traces if trace.form == "points" for point in trace.points if point.y is not None]
     names = {name: table.layout.cell_names() for name, table in tables.items()}
     for mark in used_marks(point.marks for point in points):
         marked = [point for point in points if mark.name in point.marks]
         cells = dict.fromkeys(names[point.table].get(point.cell, point.cell) for point in marked)
         which = "All our values" if len(marked) == len(points) else "; ".join(cells)
-        yield f"{which}: {mark.explain('in at least one seed')}."
+        averaged = [point.metric for point in means if mark.name in point.marks]
+        yield f"{which}: {mark.explain('in at least one seed', averaged)}."
 
 
 def _profile_notes(figure: FigureLayout, tables: Mapping[str, Table]) -> Iterator[str]:

@@ -24,7 +24,7 @@ def draw_marks(axes: Axes, x: float, number: CellNumber) -> None:
 def draw_mark_notes(figure: Figure, numbers: Iterable[CellNumber]) -> None:
     """Explain the symbols below the panels, and make the figure higher by the space that this takes."""
     width, height = figure.get_size_inches()
-    notes = explain_marks(number.marks for number in numbers if number.ours is not None)
+    notes = explain_marks([number for number in numbers if number.ours is not None])
     if lines := [line for note in notes for line in textwrap.wrap(note, int(LETTERS_PER_INCH * width))]:
         figure.set_size_inches(width, height + 1.2 * FONT_PT / 72 * len(lines))
         figure.supxlabel("\n".join(lines), x=0.01, ha="left", fontsize=FONT_PT, color=GREY)

@@ -46,7 +46,7 @@ class SeedResult:
     def value(self, metric: str) -> float | None:
         """Return the value of a metric; None if there is no value yet.
 
-        A diverged run has the score of random guessing.
+        A diverged run has the score of random guessing, or None if the metric has no such score.
         """
         if self.state == "diverged":
             return METRICS[metric].chance(self.classes)

@@ -31,7 +31,7 @@ def footer_lines(table: Table) -> list[str]:
         *_data_and_settings_notes(table),
         *_tuning_notes(table),
         *([f"Our numbers use {table.fewer_seeds[0]} of {table.fewer_seeds[1]} seeds."] if table.fewer_seeds else []),
-        *explain_marks(number.marks for number in (*table.numbers.values(), *table.untrained.values())),
+        *explain_marks([*table.numbers.values(), *table.untrained.values()]),
         *_reading_notes(table),
         *_verdict_notes(table),
         *_agreement_notes(table),

@@ -9,9 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
+from typing import Protocol
 
 from harness.reporting.tables.collect import PRETRAIN_METRIC_PREFIX, SeedResult
-from harness.specs.metrics import GRID_EDGE_FLAG, trivial_flag
+from harness.specs.metrics import GRID_EDGE_FLAG, METRICS, trivial_flag
 from harness.tracking.record import FINISHED_STATES
 
 MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its name; marks that no seed has are left out
@@ -26,6 +27,7 @@ class Mark:
         meaning: what the mark says; `{seeds}` stands for words that say to which seeds it applies.
         applies: whether a seed has the mark for any of the given metrics.
         explains_absence: whether the symbol is printed even if there is no number.
+        describe_effect: says what becomes of such a seed in the means of the given metrics, if that depends on them.
 
     """
 
@@ -35,9 +37,33 @@ class Mark:
     meaning: str
     applies: Callable[[SeedResult, Collection[str]], bool]
     explains_absence: bool = False
+    describe_effect: Callable[[Collection[str]], str] | None = None
 
-    def explain(self, seeds: str = "") -> str:
-        return self.meaning.format(seeds=f" {seeds}" if seeds else "")
+    def explain(self, seeds: str = "", averaged: Collection[str] = ()) -> str:
+        """Return what the mark says; `averaged` names the metrics of the means over seeds that have the mark."""
+        meaning = self.meaning.format(seeds=f" {seeds}" if seeds else "")
+        return f"{meaning}; {self.describe_effect(averaged)}" if self.describe_effect and averaged else meaning
+
+
+class MarkedMean(Protocol):
+    """A mean over seeds, with its marks."""
+
+    @property
+    def metric(self) -> str: ...
+
+    @property
+    def marks(self) -> MarkCounts: ...
+
+
+def _describe_diverged_seed(metrics: Collection[str]) -> str:
+    """Say what `SeedResult.value` makes of a diverged seed: only metrics that count guesses have a chance level."""
+    left_out = [metric for metric in metrics if METRICS[metric].guesses is None]
+    if not left_out:
+        return "such a seed counts as chance level"
+    if len(left_out) == len(metrics):
+        return "such a seed has no score, and is left out of the mean"
+    titles = " and ".join(dict.fromkeys(METRICS[metric].title for metric in left_out))
+    return f"such a seed is left out of the mean of {titles}, and counts as chance level elsewhere"
 
 
 def _is_not_finite(result: SeedResult, metrics: Collection[str]) -> bool:
@@ -65,9 +91,10 @@ MARKS = (
         "diverged",
         "‡",
         r"$\ddagger$",
-        "diverged{seeds}; such a seed counts as chance level",
+        "diverged{seeds}",
         lambda result, _: result.state == "diverged",
         explains_absence=True,
+        describe_effect=_describe_diverged_seed,
     ),
     Mark(
         "not_finite",
@@ -125,11 +152,13 @@ def format_marks(counts: MarkCounts, seeds: int, has_value: bool = True) -> str:
     )
 
 
-def explain_marks(
-    counts: Iterable[MarkCounts], seeds: str = "in every seed, or in the fraction of seeds shown"
-) -> list[str]:
+def explain_marks(numbers: Collection[MarkedMean]) -> list[str]:
     """Return a line for each symbol that any of these numbers has."""
-    return [f"{mark.symbol} {mark.explain(seeds)}." for mark in used_marks(counts)]
+    lines = []
+    for mark in used_marks(number.marks for number in numbers):
+        metrics = [number.metric for number in numbers if mark.name in number.marks]
+        lines.append(f"{mark.symbol} {mark.explain('in every seed, or in the fraction of seeds shown', metrics)}.")
+    return lines
 
 
 def mark_fields(counts: MarkCounts) -> list[int | str]:

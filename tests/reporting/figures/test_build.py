@@ -15,6 +15,7 @@ from harness.config.table_file import read_table_file
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.csv import render_figure_csv
 from harness.reporting.figures.figure_data import FigureData, Trace
+from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from harness.reporting.tables.table import Side
 from tests.support.generated_results import figure_inputs, generated_curve_value, generated_score
@@ -262,4 +263,12 @@ def test_a_difference_has_the_marks_of_its_baseline() -> None:
         (True, "1"),
         (False, ""),
     }
-    assert sum("diverged in at least one seed" in note for note in figure.footnotes) == 1
+    (note,) = (note for note in figure.footnotes if "diverged" in note)
+    assert note.endswith("diverged in at least one seed; such a seed counts as chance level.")
+
+
+def test_a_diverged_curve_is_not_said_to_be_at_chance_level(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the note below learning curves, which show what a diverged seed has reported, and no replacement."""
+    monkeypatch.setattr(CurveReader, "marks", lambda _self, _table, _cell: {"diverged": 1})
+    (note,) = (note for note in _picture("collapse").footnotes if "diverged" in note)
+    assert note.endswith(": diverged in at least one seed.")

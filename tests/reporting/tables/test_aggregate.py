@@ -165,7 +165,8 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         number = made.numbers[cell, metric]
         assert (number.ours, number.status, number.diverged) == (chance, "diverged", 1)
         assert format_our_number(number).endswith("‡")
-        assert any(line.startswith("‡ diverged") for line in footer_lines(made))
+        (note,) = (line for line in footer_lines(made) if line.startswith("‡ diverged"))
+        assert ("chance level" in note, "left out" in note) == (chance is not None, chance is None)
 
 
 def test_an_untrained_encoder_is_not_pending(example: Build) -> None:

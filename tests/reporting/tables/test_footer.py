@@ -6,6 +6,8 @@ import re
 from collections.abc import Callable
 from dataclasses import replace
 
+import pytest
+
 from harness.reporting.tables.footer import footer_lines
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
@@ -118,3 +120,20 @@ def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
     assert "Different, compared with the paper: BYOL (-2.5, single run)." in lines
     assert sum(line.startswith("Verdicts on one or two runs assume") for line in lines) == 1
     assert not any("one or two runs" in line for line in footer_lines(table()))
+
+
+@pytest.mark.parametrize(
+    ("name", "fate"),
+    [
+        ("16", "counts as chance level"),
+        ("4a", "has no score, and is left out of the mean"),
+        ("4b", "has no score, and is left out of the mean"),
+        ("raft1", "is left out of the mean of Align and Uniform, and counts as chance level elsewhere"),
+    ],
+)
+def test_the_note_on_divergence_fits_the_metrics(example: Build, name: str, fate: str) -> None:
+    """Check that ‡ promises chance level only for accuracies; mIoU, AP50, depth and losses have no such level."""
+    table = example(name, "complete")
+    marked = {key: replace(number, marks={"diverged": 1}) for key, number in table.numbers.items()}
+    (note,) = (line for line in footer_lines(replace(table, numbers=marked)) if line.startswith("‡"))
+    assert note.endswith(f"; such a seed {fate}.")
