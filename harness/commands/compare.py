@@ -5,7 +5,6 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Sequence
 from pathlib import Path
-from statistics import mean
 
 from harness.commands.arguments import add_profile, add_table_names
 from harness.commands.output import pluralize, print_line, print_table, text_table
@@ -17,7 +16,8 @@ from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.markdown import escape_markdown
-from harness.reporting.tables.marks import explain_marks, format_marks
+from harness.reporting.tables.marks import explain_marks, format_marks, used_marks
+from harness.reporting.tables.number_text import MISSING_TEXT
 from harness.specs.metrics import METRICS
 from harness.tracking.results_file import ResultsFile
 
@@ -70,7 +70,7 @@ def _markdown(title: str, rows: Sequence[Sequence[str]], notes: Sequence[str]) -
 
 
 def _read_numbers(results: ResultsFile, names: Sequence[str], profile: str) -> dict[tuple[str, str, str], CellNumber]:
-    """Return the numbers that have results, by table, cell and metric, in the order of the tables."""
+    """Return the numbers that have results, or a mark that says why not, by table, cell and metric."""
     selection = parse_table_names(names)
     expansions = expand_tables(selection, profile, None)
     tables = build_tables(read_layouts(selection, expansions), expansions, profile, results, PreparedDatasets())
@@ -78,7 +78,7 @@ def _read_numbers(results: ResultsFile, names: Sequence[str], profile: str) -> d
         (table.layout.name, cell, metric): number
         for table in tables.values()
         for (cell, metric), number in table.numbers.items()
-        if number.values
+        if number.values or any(mark.explains_absence for mark in used_marks([number.marks]))
     }
 
 
@@ -86,13 +86,17 @@ def _comparison_row(first: CellNumber, second: CellNumber) -> list[str]:
     """Return the means with their marks, their difference with its interval, and the numbers of seeds, as text."""
     from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
 
-    metric, values = METRICS[first.metric], (first.values.values(), second.values.values())
-    means, interval = [mean(of_file) for of_file in values], welch_interval(*values)
+    metric, interval = METRICS[first.metric], welch_interval(first.values.values(), second.values.values())
     ends = [metric.format_value(end) for end in interval or ()]
     return [
-        metric.format_value(means[0]) + format_marks(first.marks, first.seeds_required),
-        metric.format_value(means[1]) + format_marks(second.marks, second.seeds_required),
-        metric.format_value(means[1] - means[0]),
+        _format_mean(first),
+        _format_mean(second),
+        "-" if first.ours is None or second.ours is None else metric.format_value(second.ours - first.ours),
         f"{ends[0]} to {ends[1]}" if ends else "-",
         f"{first.seeds}, {second.seeds}",
     ]
+
+
+def _format_mean(number: CellNumber) -> str:
+    text = MISSING_TEXT if number.ours is None else METRICS[number.metric].format_value(number.ours)
+    return text + format_marks(number.marks, number.seeds_required, has_value=number.ours is not None)

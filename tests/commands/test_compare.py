@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -15,18 +16,18 @@ from harness.tracking.results_file import write_results_file
 from tests.support.sample_report import InMemoryResults
 
 
+def _record(spec: Spec, state: str = "done", **results: float) -> Record:
+    facts: dict[str, Any] = {"state": state, "commit": "c", "environment": {}, "started_unix_s": 0.0}
+    return Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts)
+
+
 def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
     """Write a results file with the accuracy of each seed, by cell of Table 5b."""
     held = InMemoryResults()
-
-    def hold(spec: Spec, **results: float) -> None:
-        facts = {"state": "done", "commit": "c", "environment": {}, "started_unix_s": 0.0}
-        held.add(Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts))
-
     for cell, accuracies in cells.items():
         for replicate, accuracy in zip(expand_table("5b", "laptop", cell=cell).replicates, accuracies, strict=False):
-            hold(replicate.subject)
-            hold(replicate.evaluation, **{"linear_imagenet.top1": accuracy})
+            held.add(_record(replicate.subject))
+            held.add(_record(replicate.evaluation, "done", **{"linear_imagenet.top1": accuracy}))
     write_results_file(path, held, held.records, "c0ffee")
     return path
 
@@ -47,6 +48,23 @@ def test_two_files_are_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str
         "-0.3 to 5.3   3, 3",
     ]
     assert rest == "1 more number is in only one of the files"
+
+
+def test_a_number_that_is_absent_because_it_diverged(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    """Check that a detection that diverged in one file keeps its row, although AP50 has no chance level."""
+    (replicate,) = expand_table("4a", "laptop", cell="byol_detection").replicates
+    for state, results in (("done", {"detection.ap50": 30.0}), ("diverged", {})):
+        held = InMemoryResults()
+        held.add(_record(replicate.subject))
+        held.add(_record(replicate.evaluation, state, **results))
+        write_results_file(tmp_path / f"{state}.json", held, held.records, "c0ffee")
+    done, diverged = str(tmp_path / "done.json"), str(tmp_path / "diverged.json")
+    for files, numbers in (((done, diverged), "30.0 -- ‡ - - 1, 0"), ((diverged, done), "-- ‡ 30.0 - - 0, 1")):
+        assert main(["compare", *files, "4a"]) == 0
+        _, _, row, *notes = capfd.readouterr().out.splitlines()
+        assert " ".join(row.split()) == f"table4a:byol_detection detection.ap50 {numbers}"
+        assert " ".join(notes).startswith("‡ diverged")
+        assert "only one of the files" not in " ".join(notes)
 
 
 def test_a_comparison_to_share(tmp_path: Path) -> None:
