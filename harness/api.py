@@ -25,9 +25,8 @@ from harness.core.working_folder import hide_working_folder
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
-from harness.reporting.tables.marks import MARKS
+from harness.reporting.tables.marks import MARK_COLUMNS, list_seed_marks
 from harness.specs.base import EncoderSpec, subject_key
-from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
@@ -176,9 +175,7 @@ def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
     if not tested:
         metrics = {name: value for name, value in metrics.items() if name.startswith("pretrain.") or ".valid." in name}
     keys = {"encoder_key": result.subject_key, "evaluation_key": result.evaluation_key}
-    # with five classes or fewer, top-5 accuracy is always trivial, which says nothing about the row
-    scores = [name for name in metrics if name in METRICS and METRICS[name].chance(result.classes) != 100]
-    marks = {mark.name: mark.applies(result, scores) for mark in MARKS}
+    marks = dict.fromkeys(MARK_COLUMNS, False) | dict.fromkeys(list_seed_marks(result, metrics), True)
     return {"seed": result.seed, "state": result.state, **keys, **marks, **metrics}
 
 

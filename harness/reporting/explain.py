@@ -9,9 +9,8 @@ from typing import Any
 from harness.config.expanded_table import ExpandedTable
 from harness.core.redaction import mask_secrets
 from harness.reporting.tables.collect import collect_results
-from harness.reporting.tables.marks import count_marks
+from harness.reporting.tables.marks import list_seed_marks
 from harness.specs.base import Spec
-from harness.specs.metrics import METRICS
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.record import Record
 from harness.tracking.results import Results
@@ -23,7 +22,7 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     seeds = []
     for result in collect_results(expansion, results)[cell]:
         reported = {name for run in (result.subject, result.evaluation) if run for name in run.results}
-        marks = list(count_marks([result], reported & METRICS.keys()))
+        marks = list_seed_marks(result, reported)
         entry: dict[str, Any] = {"seed": result.seed, "state": result.state, "marks": marks, "runs": {}}
         for role, key, stored in (
             ("subject", result.subject_key, result.subject),

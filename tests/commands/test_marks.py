@@ -6,6 +6,7 @@ import csv
 import math
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -24,7 +25,7 @@ from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT
 from tests.support.yaml_files import edit_yaml
 
-TOP1 = "linear_imagenet.top1"
+TOP1, TOP5 = "linear_imagenet.top1", "linear_imagenet.top5"
 # what the record of a seed's evaluation must say for each mark; only MLflow can make a number `unrecorded`
 CAUSES: dict[str, dict[str, Any]] = {
     "collapsed": {},
@@ -94,3 +95,26 @@ def test_python_and_the_model_card(marked_home: Path, runs: RunsFolder) -> None:
     assert "| state | done, collapsed | diverged | done, not_finite | done, trivial | done, grid_edge |" in card
     assert "\nΔ computed, at least in part, by code that has changed since then.\n" in card
     assert yaml.safe_load(metadata)["model-index"][0]["results"][0]["metrics"][0]["name"] == f"{TOP1}, trivial"
+
+
+@pytest.mark.parametrize(("classes", "trivial"), [(5, False), (6, True)])
+def test_top_5_of_five_classes_does_not_mark_the_seed(
+    marked_home: Path,
+    runs: RunsFolder,
+    write: Callable[..., Record],
+    monkeypatch: pytest.MonkeyPatch,
+    classes: int,
+    trivial: bool,
+) -> None:
+    """Check that all outputs agree on a good seed whose top-5 cannot be wrong; that number itself keeps its mark."""
+    replicate = expand_table("5b", "laptop", cell="simclr").replicates[0]
+    write_spec(runs, replicate.subject)
+    write(replicate.subject, "done")
+    write(replicate.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
+    save_tensors(runs.attempt_folder(replicate.subject_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
+    monkeypatch.setattr("harness.reporting.tables.collect.DATASETS", {"digits": SimpleNamespace(classes=classes)})
+    assert harness.results("table5b").query("cell == 'simclr' and seed == 0")["trivial"].item() == trivial
+    assert main(["publish", "table5b:simclr:0", "--out", str(marked_home / "out")]) == 0
+    card = (marked_home / "out" / "README.md").read_text()
+    assert f"| state | {'done, trivial' if trivial else 'done'} |" in card, "this row is that of `harness explain`"
+    assert f"| {TOP5} | 100 ▽ |" in card

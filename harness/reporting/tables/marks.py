@@ -137,6 +137,15 @@ def count_marks(results: Collection[SeedResult], metrics: Collection[str]) -> Ma
     return {name: seeds for name, seeds in counts.items() if seeds}
 
 
+def list_seed_marks(result: SeedResult, reported: Iterable[str]) -> list[str]:
+    """Return the names of the marks of a seed as a whole, given the names of the values that its runs have reported.
+
+    With five classes or fewer, top-5 accuracy is always trivial. That marks this number, but not the seed.
+    """
+    scores = [name for name in reported if name in METRICS and METRICS[name].chance(result.classes) != 100]
+    return list(count_marks([result], scores))
+
+
 def used_marks(counts: Iterable[MarkCounts]) -> list[Mark]:
     """Return the marks that any of these numbers has, in the order of `MARKS`."""
     names = {name for of_number in counts for name in of_number}
