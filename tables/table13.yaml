@@ -2,6 +2,7 @@
 table: "13"
 caption: Pretraining on Places365 (linear evaluation, ResNet-50, 1000 epochs)
 columns: {method: Method, pretraining: Pretraining}
+settings: {pretraining: data.dataset}
 groups:
   places365: {title: Places365, metrics: [linear_places365.top1]}
   imagenet: {title: ImageNet, metrics: [linear_imagenet.top1]}

@@ -2,22 +2,23 @@
 table: extras
 caption: Experiments that the paper mentions only in its text (300 epochs unless stated, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
-columns: {label: Variant}
+columns: {label: Variant, dimensions: Dimensions, batch: Batch size, epochs: Epochs}
+settings: {dimensions: "model.projector[-1]", batch: schedule.update_batch, epochs: schedule.epochs}
 bold: {best: false}
 rows:
   - {cell: byol, label: BYOL}
   - {cell: initial_scale_0.1, label: Initial weights times 0.1}
   - {cell: initial_scale_10.0, label: Initial weights times 10}
   - {cell: group_norm, label: Group norm and weight standardization}
-  - {cell: optimal_linear_predictor, label: "Optimal linear predictor, no moving average, 16 dimensions"}
-  - {cell: optimal_linear_predictor_256, label: "Optimal linear predictor, no moving average, 256 dimensions"}
+  - {cell: optimal_linear_predictor, label: "Optimal linear predictor, no moving average", dimensions: 16}
+  - {cell: optimal_linear_predictor_256, label: "Optimal linear predictor, no moving average", dimensions: 256}
   - {cell: byol_no_weight_decay, label: BYOL without weight decay}
   - {cell: simclr_no_weight_decay, label: SimCLR without weight decay}
   - {cell: supervised, label: Trained on labels}
   - {cell: random_encoder, label: Random encoder}
-  - {cell: byol_1000ep, label: "BYOL, 1000 epochs"}
-  - {cell: batch_512, label: "Updates of 512 images, 1000 epochs"}
-  - {cell: group_norm_1000ep, label: "Group norm and weight standardization, 1000 epochs"}
+  - {cell: byol_1000ep, label: BYOL, epochs: 1000}
+  - {cell: batch_512, label: BYOL, batch: 512, epochs: 1000}
+  - {cell: group_norm_1000ep, label: Group norm and weight standardization, epochs: 1000}
 paper:
   byol: {linear_imagenet.top1: {mean: 72.5}, linear_imagenet.top5: {mean: 90.8}}
   optimal_linear_predictor: {linear_imagenet.top1: {mean: 50.3}}

@@ -71,7 +71,7 @@ class TableLayout:
         notes: everything else that a reader of the table should know.
         merged: the label columns in which a label is printed only once if several neighbouring rows have it.
         settings: the label columns that show a setting of the run. If the profile changes a setting that a label shows,
-            the new value is added to the label.
+            the new value is added to the label. A row may leave such a column blank.
         quoted: the cells whose numbers the paper quotes from other work.
 
     """
@@ -147,6 +147,14 @@ class TableLayout:
             for name, title in titles.items()
             for metric in self.group_metrics(name)
         ]
+
+    def shown_settings(self, cell: str) -> dict[str, str]:
+        """Return those entries of `settings` for whose column the row of a cell has a label."""
+        return {
+            column: setting
+            for column, setting in self.settings.items()
+            if any(row.get(column) is not None and cell in cells_by_group(row).values() for row in self.rows)
+        }
 
     def cell_names(self) -> dict[str, str]:
         """Return a readable name for each cell: the name of its row, followed by its group if the table has groups."""

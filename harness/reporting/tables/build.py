@@ -142,7 +142,7 @@ def _used_values(layout: TableLayout, replicates: Iterable[CellReplicate]) -> di
     """Return the values that our runs used for settings, where they differ from the values in the row's labels.
 
     The keys of the returned dictionary are pairs of a cell and a column. Settings whose value is None have no effect,
-    and are left out.
+    and are left out. A label may have capitals where the setting has none, as in `ImageNet`.
     """
     pretrainings = {replicate.cell: replicate.pretraining for replicate in replicates if replicate.pretraining}
     return {
@@ -150,8 +150,8 @@ def _used_values(layout: TableLayout, replicates: Iterable[CellReplicate]) -> di
         for row in layout.rows
         for cell in cells_by_group(row).values()
         if cell in pretrainings
-        for column, setting in layout.settings.items()
-        if (value := _setting_value(pretrainings[cell], setting)) is not None and value != row.get(column)
+        for column, setting in layout.shown_settings(cell).items()
+        if (value := _setting_value(pretrainings[cell], setting)) not in (None, row[column], str(row[column]).lower())
     }
 
 

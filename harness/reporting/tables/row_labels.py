@@ -30,8 +30,8 @@ def format_row_labels(table: Table, row: Row) -> tuple[str, ...]:
 
 
 def replacements_without_column(table: Table, cell: str) -> list[tuple[str, str]]:
-    """Return the new values of those settings that the profile changed, and that are not shown in any column."""
-    shown = {path.partition("[")[0] for path in table.layout.settings.values()}
+    """Return the new values of those settings that the profile changed, and that the cell's row does not show."""
+    shown = {path.partition("[")[0] for path in table.layout.shown_settings(cell).values()}
     return [
         (replaced.setting, _format_value(replaced.here))
         for replaced in table.replaced.get(cell, ())
