@@ -70,6 +70,15 @@ def test_the_practical_detection_has_a_rate_for_fixed_batch_norms() -> None:
     assert (practical.batch, practical.learning_rate, practical.warmup_steps) == (16, 0.003, 1000)
 
 
+@pytest.mark.parametrize("profile", profile_names())
+def test_a_raised_rate_of_detection_comes_with_clipping(profile: str) -> None:
+    """Check that gradients are clipped exactly where the rate is above PIRL's for a detector with fixed batch norms."""
+    for replicate in expand_table("detection", profile).replicates:
+        spec = replicate.evaluation
+        assert isinstance(spec, DetectionSpec)
+        assert spec.max_gradient_norm == (2.0 if spec.learning_rate > 0.003 else None)
+
+
 def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
     """Check that naming another dataset in depth_nyu.yaml leads to new runs for depth estimation at every profile."""
     keys = {profile: evaluations(expand_table("4b", profile), "byol") for profile in profile_names()}
