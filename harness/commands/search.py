@@ -118,7 +118,7 @@ def search(
     }
     fields |= {"seeds": seeds, "trials": trials, "budget_gpu_hours": budget_gpu_hours}
     fields |= {"budget_hours": budget_hours, "metric": metric}
-    fields = {name: value for name, value in fields.items() if value}
+    fields = {name: value for name, value in fields.items() if value not in (None, {})}
     if options.what is None:
         if fields or options.declaration() or options.name:
             raise ConfigError("name a recipe or a search", "`harness search` without arguments lists the searches")
@@ -203,7 +203,8 @@ def _with_next_trials(draft: SweepDraft, profile: str) -> SweepDraft:
     scored = _read_scores(draft, profile) if declared.paired else []
     if scored and search.is_over(read_elapsed_hours(declared.sweep, profile)):
         return draft
-    count = _affordable_trials(draft, scored, profile) if search.budget_gpu_hours else search.trials - len(scored)
+    has_budget = search.budget_gpu_hours is not None
+    count = _affordable_trials(draft, scored, profile) if has_budget else search.trials - len(scored)
     combinations = [*(values for values, _ in scored), *next_combinations(search, scored, count)]
     return replace(draft, declared=replace(declared, paired=_values_by_setting(combinations)))
 
@@ -226,7 +227,7 @@ def _affordable_trials(draft: SweepDraft, tried: Sequence[ScoredCombination], pr
     Raises ConfigError if the budget does not pay for a single training.
     """
     search = _search_settings(draft.declared)
-    assert search.budget_gpu_hours, "the caller has a search with a budget"
+    assert search.budget_gpu_hours is not None, "the caller has a search with a budget"
     some = next_combinations(search, tried, OPTUNA_PROPOSALS_PER_ROUND)
     if not some:
         return 0

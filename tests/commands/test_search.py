@@ -130,8 +130,9 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
     assert main(["search", "mine"]) == 0
     # the two stopped trainings leave half of their own cost and all of their evaluations' cost
     assert executed == [("mine", 5), ("mine-best", 3)]
-    assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(each / 2), "--name", "poor"]) == 2
-    assert "hours does not pay for one training with its evaluation, which takes" in capsys.readouterr().err
+    for hours in (each / 2, 0):
+        assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(hours), "--name", "poor"]) == 2
+        assert "hours does not pay for one training with its evaluation, which takes" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
