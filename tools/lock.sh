@@ -9,7 +9,8 @@ resolve() {
     --no-header "$@"
 }
 
-resolve --extra data --extra ffcv --extra cluster --extra tracking --extra postgres --extra dev --output-file requirements.lock
+resolve --extra data --extra ffcv --extra cluster --extra tracking --extra postgres --extra transformers \
+  --extra dev --output-file requirements.lock
 
 # All other packages keep their versions, and stand only in requirements.lock.
 shared=$(sed -nE '/^(torch==|torchvision==|triton==|nvidia-|cuda-)/d; s/^([^ ].*) \\$/\1/p' requirements.lock)
