@@ -36,7 +36,7 @@ from harness.tracking.spec_file import read_spec
 from harness.tracking.sync import sync_runs
 
 if TYPE_CHECKING:
-    from harness.evaluation.encoder import Encoder
+    from harness.evaluation.embedding import Embedder
 
 
 class SweepKeys(TypedDict, total=False):
@@ -215,7 +215,7 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
 
 def load_encoder(
     address: str, seed: int | None = None, profile: str = "laptop", image_size: int | None = None
-) -> Encoder:
+) -> Embedder:
     """Return a trained encoder, which computes the features of images.
 
     Args:
@@ -226,7 +226,7 @@ def load_encoder(
         image_size: the height and width in pixels to which images are resized; by default, as in the pretraining.
 
     """
-    from harness.evaluation.encoder import Encoder  # noqa: PLC0415  # imports torch
+    from harness.evaluation.embedding import Embedder  # noqa: PLC0415  # imports torch
     from harness.execution import encoders  # noqa: PLC0415  # imports torch
 
     runs, address = read_site().runs, address_with_seed(address, seed)
@@ -243,7 +243,7 @@ def load_encoder(
     if size is None:
         raise ConfigError(f"{address} was not pretrained here", "give the size of its images, such as image_size=224")
     warn_if_outdated(key, runs)
-    return Encoder(network, size)
+    return Embedder(network, size)
 
 
 def _missing_run_remedy(address: str, profile: str) -> str:

@@ -21,7 +21,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 Images = Sequence[Image] | NDArray[np.uint8] | Tensor
 
 
-class Encoder(nn.Module):
+class Embedder(nn.Module):
     """An encoder with the preprocessing of its images; it starts in eval mode.
 
     Attributes:
