@@ -6,6 +6,7 @@ import torch
 
 from harness.interop.conventions import EncoderConventions
 from harness.interop.infer_architecture import build_imported_encoder
+from harness.models.encoder import Encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import EncoderSpec
@@ -14,13 +15,13 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
 
-def load_encoder(runs: RunsFolder, key: str) -> ResNet:
+def load_encoder(runs: RunsFolder, key: str) -> Encoder:
     """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
     spec = read_spec(runs, key, EncoderSpec)
     if spec.initial_seed is not None:
         torch.manual_seed(spec.initial_seed)
-        return build_encoder(spec)
-    encoder = build_encoder(spec)
+        return build_encoder(runs, key)
+    encoder = build_encoder(runs, key)
     remedy = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again"
     if isinstance(spec, ImportedEncoderSpec):
         remedy, sha256 = "import it again with `harness import`", spec.tensors_sha256
@@ -31,8 +32,9 @@ def load_encoder(runs: RunsFolder, key: str) -> ResNet:
     return encoder
 
 
-def build_encoder(spec: EncoderSpec) -> ResNet:
-    """Build the encoder that a spec describes, without loading its weights."""
+def build_encoder(runs: RunsFolder, key: str) -> Encoder:
+    """Build the encoder of a run without loading its weights; this also works on the meta device."""
+    spec = read_spec(runs, key, EncoderSpec)
     # an imported encoder may differ from ours in its architecture, and in how it scales and pads images
     if isinstance(spec, ImportedEncoderSpec):
         return build_imported_encoder(spec.encoder, spec.width, EncoderConventions(spec.padding, spec.inputs))

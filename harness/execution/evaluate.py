@@ -33,7 +33,6 @@ from harness.evaluation.selection import (
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
 from harness.models.tensor_files import tensors_sha256
-from harness.specs.base import EncoderSpec
 from harness.specs.candidate import as_candidate
 from harness.specs.choice import ChoiceSpec
 from harness.specs.depth import DepthSpec
@@ -180,9 +179,7 @@ def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, fl
     spec, path = read_spec(run.runs, key, FinetuneSpec), run.runs.attempt_folder(key) / NETWORK_FILE
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; the next `harness run` trains it again")
-    return load_finetuned_test(
-        spec, build_encoder(read_spec(run.runs, spec.subject, EncoderSpec)), path, run.dataset, run.ranks
-    )
+    return load_finetuned_test(spec, build_encoder(run.runs, spec.subject), path, run.dataset, run.ranks)
 
 
 # The runner of each kind of evaluation; harness/specs/kinds.py has the class of its spec.

@@ -16,6 +16,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.utils.checkpoint import checkpoint
 
+from harness.models.encoder import Encoder
 from harness.models.norm import Norm, StandardisedConv2d, build_norm
 
 
@@ -132,7 +133,7 @@ ENCODERS: dict[str, Architecture] = {
 }
 
 
-class ResNet(nn.Module):
+class ResNet(Encoder):
     """Computes representations (B, features) of images (B, 3, H, W).
 
     Args:

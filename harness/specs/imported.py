@@ -7,15 +7,23 @@ from typing import ClassVar, Literal, Self
 
 from harness.specs.base import EncoderSpec, NormType, neutral
 
+Library = Literal["harness", "timm", "transformers", "python"]
+
 
 @dataclass(frozen=True, kw_only=True)
 class ImportedEncoderSpec(EncoderSpec):
-    """An imported encoder, which was trained by another project and uses batch norm.
+    """An imported encoder, which was trained by another project.
 
     Attributes:
-        encoder: the name of one of our encoders, or a text that describes the layers of another encoder.
+        encoder: the name of one of our encoders, a text that describes the layers of another ResNet, or the name
+            of the architecture in its library.
         padding, inputs: how convolutions pad images, and how pixels are scaled; see
             harness.interop.conventions.
+        library: what builds the network: this project (a ResNet), timm, transformers, or a user's Python file.
+        definition_sha256: the hash of the file from which the library builds the network: a configuration, or the
+            Python file. The folder of the run has a copy.
+        mean, std: by which the encoder normalises red, green and blue from 0 to 1; None if `inputs` says so.
+        norm: the normalisation layers of a ResNet that this project builds.
 
     """
 
@@ -25,12 +33,22 @@ class ImportedEncoderSpec(EncoderSpec):
     padding: Literal["torch", "same", "same_pool"]
     tensors_sha256: str
     inputs: Literal["normalised", "unit"] = neutral("normalised")
+    library: Library = neutral("harness")
+    definition_sha256: str = neutral("")
+    mean: tuple[float, ...] | None = neutral(None)
+    std: tuple[float, ...] | None = neutral(None)
+    norm: NormType = neutral("batch")
 
     is_imported: ClassVar[bool] = True
 
     @property
     def architecture(self) -> tuple[str, int, NormType]:
-        return self.encoder, self.width, "batch"
+        return self.encoder, self.width, self.norm
+
+    @property
+    def has_feature_maps(self) -> bool:
+        """Return whether the encoder is one of our ResNets, whose stages the dense tasks need."""
+        return self.library == "harness"
 
     def with_seed(self, seed: int) -> Self:
         return self

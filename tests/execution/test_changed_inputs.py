@@ -20,8 +20,8 @@ from harness.data.readers.digits import read_digits
 from harness.execution import run as run_module
 from harness.execution.active_run import ActiveRun
 from harness.execution.context import RunContext
-from harness.execution.encoders import build_encoder
 from harness.execution.run import execute_run
+from harness.models.resnet import ResNet
 from harness.planning.cost_model import MachineSpeeds, RunCost
 from harness.planning.lost_networks import retire_lost_candidates
 from harness.planning.machines import find_machine
@@ -131,7 +131,7 @@ def test_an_evaluation_does_not_resume_with_another_encoder(
 
 def test_a_replaced_encoder_file_is_refused(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
     """Check that a valid file with other weights is not evaluated under the digest of the recorded weights."""
-    save_encoder(runs.attempt_folder(execute(short[0]).key) / "encoder.safetensors", build_encoder(short[0]))
+    save_encoder(runs.attempt_folder(execute(short[0]).key) / "encoder.safetensors", ResNet(*short[0].architecture))
     with pytest.raises(DataError, match="has changed since it was written"):
         execute(short[1])
 
@@ -151,7 +151,7 @@ def test_a_choice_follows_its_candidates(
     assert read_status(runs, first.key, choice) == "done"
 
     shutil.rmtree(runs.run_folder(key))
-    monkeypatch.setattr("harness.execution.evaluate.load_encoder", lambda *_: build_encoder(short[0]))
+    monkeypatch.setattr("harness.execution.evaluate.load_encoder", lambda *_: ResNet(*short[0].architecture))
     execute(candidate)
     assert read_status(runs, first.key, choice) == "outdated"
     assert execute(choice).results != first.results

@@ -16,9 +16,9 @@ from safetensors.torch import save_file
 
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
-from harness.execution.encoders import build_encoder
 from harness.execution.run import execute_run
 from harness.execution.standalone import train_spec_file
+from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec, RegularisationRange
@@ -103,7 +103,7 @@ def test_an_encoder_with_nan_weights_has_diverged(
 ) -> None:
     """Check that the evaluation of an encoder with NaN weights counts as diverged, not as failed."""
     subject = write_spec(runs, tiny[0])
-    state = {name: value.contiguous() for name, value in build_encoder(tiny[0]).state_dict().items()}
+    state = {name: value.contiguous() for name, value in ResNet(*tiny[0].architecture).state_dict().items()}
     state["conv1.weight"].fill_(torch.nan)
     save_file(state, runs.attempt_folder(subject) / "encoder.safetensors")
     record = execute_run(write_spec(runs, logistic(subject=subject)), place)

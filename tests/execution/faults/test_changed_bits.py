@@ -14,8 +14,8 @@ import pytest
 from harness.core.errors import DataError
 from harness.data.storage.beton import Beton
 from harness.execution.context import RunContext
-from harness.execution.encoders import build_encoder
 from harness.execution.run import execute_run
+from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import Record
@@ -31,7 +31,7 @@ def encoder(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record]) -> Path:
     """Pretend that the pretraining is done, and return the file of its encoder."""
     write(tiny[0], "done")
     path = runs.attempt_folder(write_spec(runs, tiny[0])) / "encoder.safetensors"
-    save_encoder(path, build_encoder(tiny[0]))
+    save_encoder(path, ResNet(*tiny[0].architecture))
     return path
 
 

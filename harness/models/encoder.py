@@ -1,0 +1,20 @@
+"""The interface that all encoders share: our ResNets, and the networks of other libraries."""
+
+from __future__ import annotations
+
+from torch import Tensor, nn
+
+
+class Encoder(nn.Module):
+    """A network that computes one vector for each image.
+
+    Attributes:
+        features: The length of the vector.
+
+    """
+
+    features: int
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Return the features (B, features) of images (B, 3, H, W), normalised by ImageNet's mean and deviation."""
+        raise NotImplementedError
