@@ -32,19 +32,30 @@ _VIEW_SETTINGS = ("data.views", "data.view")
 _PLACEHOLDERS: dict[str, Any] = {"seed": 0, "subject": ""}
 # the value of an evaluation's `data.image_size` that stands for the size at which its encoder was pretrained
 ENCODER_IMAGE_SIZE = "encoder"
-# the recipe at whose image size imported encoders are evaluated, if their table names no recipe
+_IMAGE_SIZE = "data.image_size"
+# the recipe whose image size is that of the protocol for imported encoders, if their table names no recipe
 _RECIPE_FOR_IMPORTED = "byol_r50_1000ep"
 
-# an evaluation that does not name its encoder yet, and the settings that the profile replaced
-_ScaledEvaluation = tuple[EvaluationConfig, tuple[ReplacedSetting, ...]]
 S = TypeVar("S")
 
 
+class _ScaledEvaluation(NamedTuple):
+    """An evaluation that does not name its encoder yet; `CellReplicate` explains the other attributes."""
+
+    config: EvaluationConfig
+    replaced: tuple[ReplacedSetting, ...]
+    protocol_size: int | None
+
+
 class ImageSizes(NamedTuple):
-    """The height and width of an encoder's images in pixels, at the paper's scale and at the profile's scale."""
+    """The height and width of an encoder's images in pixels, at the paper's scale and at the profile's scale.
+
+    `is_own` says that `here` came with an imported encoder, and replaces the sizes in evaluations and profiles too.
+    """
 
     paper: int
     here: int
+    is_own: bool = False
 
 
 class CellEncoder(NamedTuple):
@@ -53,8 +64,8 @@ class CellEncoder(NamedTuple):
     Attributes:
         spec: the encoder, with seed 0.
         replaced: the settings that the profile replaced.
-        image_sizes: the sizes of evaluations that follow the encoder. An encoder that is not trained here has the sizes
-            of the recipe.
+        image_sizes: the sizes of evaluations that follow the encoder. An untrained encoder has the sizes of the recipe,
+            and an imported encoder has its own size at every profile.
         pretraining_size: the size of the images on which the encoder was trained; None if it is untrained, or if an
             imported file does not say.
 
@@ -141,9 +152,10 @@ def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> Cel
     pretraining_size = document.data.get("pretraining_size")
     if not isinstance(pretraining_size, int | None):
         raise document.error("pretraining_size", f"must be a number of pixels, not {pretraining_size!r}")
+    at_paper_scale = replace(context.table, values="paper")
     unchanged_recipe = replace(cell, recipe=cell.recipe or _RECIPE_FOR_IMPORTED, recipe_changes={})
-    paper, here, _ = _build_pretraining(unchanged_recipe, context)
-    return CellEncoder(spec, (), ImageSizes(paper.data.image_size, here.data.image_size), pretraining_size)
+    paper_size = _build_pretraining(unchanged_recipe, replace(context, table=at_paper_scale))[0].data.image_size
+    return CellEncoder(spec, (), ImageSizes(paper_size, pretraining_size or paper_size, is_own=True), pretraining_size)
 
 
 def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[PretrainSpec, PretrainSpec, set[str]]:
@@ -244,14 +256,23 @@ def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: E
 
     def build(config: LayeredConfig, at_paper_scale: bool) -> EvaluationConfig:
         config = with_derived_settings(config, placeholders)
-        if config.has("data.image_size") and config.get("data.image_size") == ENCODER_IMAGE_SIZE:
-            config.set(
-                "data.image_size", sizes.paper if at_paper_scale else sizes.here, config.where("data.image_size")
-            )
+        if config.has(_IMAGE_SIZE):
+            size, where = config.get(_IMAGE_SIZE), config.where(_IMAGE_SIZE)
+            if sizes.is_own and not at_paper_scale:
+                chosen = cell.evaluation_changes.get(_IMAGE_SIZE)
+                size, where = (chosen.value, chosen.where) if chosen else (ENCODER_IMAGE_SIZE, where)
+            if size == ENCODER_IMAGE_SIZE:
+                size = sizes.paper if at_paper_scale else sizes.here
+            config.set(_IMAGE_SIZE, size, where)
         return config.build(config_class, config_class.check).canonical()
 
     unchanged = with_defaults(unchanged, config_class)
     paper, scaled, tuned = _apply_changes_and_profile(
         unchanged, cell.evaluation_changes, resolve_evaluation_view, build, context, (kind, cell.evaluation_name)
     )
-    return scaled, _replaced_settings(paper, scaled, tuned, EVALUATION_PREFIX)
+    protocol_size = unchanged.get(_IMAGE_SIZE) if sizes.is_own and unchanged.has(_IMAGE_SIZE) else None
+    return _ScaledEvaluation(
+        scaled,
+        _replaced_settings(paper, scaled, tuned, EVALUATION_PREFIX),
+        sizes.paper if protocol_size == ENCODER_IMAGE_SIZE else protocol_size,
+    )

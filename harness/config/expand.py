@@ -110,8 +110,10 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
     An imported encoder has no seed, so the seeds apply to its evaluations.
     """
     encoder = build_encoder(cell, context)
-    evaluation, replaced_in_evaluation = (
-        (None, ()) if cell.evaluation_name == NO_EVALUATION else build_evaluation(cell, encoder.image_sizes, context)
+    evaluation, replaced_in_evaluation, protocol_size = (
+        (None, (), None)
+        if cell.evaluation_name == NO_EVALUATION
+        else build_evaluation(cell, encoder.image_sizes, context)
     )
     seeds_vary_evaluation = context.table.seeds_of == "evaluation"
     if seeds_vary_evaluation and not hasattr(evaluation, "seed"):
@@ -140,6 +142,7 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
             candidates=candidates,
             pretraining_size=encoder.pretraining_size,
             shortcut=cell.shortcut,
+            protocol_size=protocol_size,
         )
 
 

@@ -40,6 +40,7 @@ class CellReplicate:
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
         pretraining_size: the height and width of the images on which the encoder was trained, if they are known.
         shortcut: the name of the profile's shortcut that has changed the cell; empty if there is none.
+        protocol_size: the image size of the evaluation in the paper, if the encoder is imported and brings its own.
 
     """
 
@@ -55,6 +56,7 @@ class CellReplicate:
     candidates: tuple[RunSpec, ...] = ()
     pretraining_size: int | None = None
     shortcut: str = ""
+    protocol_size: int | None = None
 
     @property
     def at_paper_scale(self) -> bool:
@@ -173,20 +175,24 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
 
 
 def describe_size_differences(replicates: Sequence[CellReplicate]) -> list[str]:
-    """Return a sentence for each image size at which encoders are evaluated although they were trained at another.
+    """Return a sentence for each image size of evaluations that is not that of the pretraining, or of the protocol.
 
     Segmentation, detection and depth are left out: they have no single image size, and never that of a pretraining.
     """
-    cells_by_sizes: dict[tuple[int, int], list[str]] = {}
+    cells_by_difference: dict[str, list[str]] = {}
     pretrained = {one.cell: one for one in replicates if not isinstance(one.subject, UntrainedEncoderSpec)}
     for cell, replicate in pretrained.items():
         trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
         if trained and evaluated and trained != evaluated:
-            cells_by_sizes.setdefault((trained, evaluated), []).append(cell)
+            difference = f"Pretrained at {trained} px, but evaluated at {evaluated} px"
+            cells_by_difference.setdefault(difference, []).append(cell)
+        if replicate.protocol_size not in (None, evaluated):
+            difference = f"Evaluated at {evaluated} px, not at the protocol's {replicate.protocol_size} px"
+            cells_by_difference.setdefault(difference, []).append(cell)
     return [
-        f"Pretrained at {trained} px, but evaluated at {evaluated} px: "
+        f"{difference}: "
         f"{'every pretrained encoder' if len(cells) == len(pretrained) > 2 else _abbreviate_names(cells)}."
-        for (trained, evaluated), cells in cells_by_sizes.items()
+        for difference, cells in cells_by_difference.items()
     ]
 
 

@@ -6,17 +6,21 @@ import json
 import math
 from typing import Any
 
-from harness.core.from_dict import StructureError
+from harness.core.from_dict import StructureError, unknown_name_message
 from harness.specs.checks import check_view, check_within
 from harness.specs.datasets import DATASETS
 from harness.specs.own_method import METHOD_SETTINGS_KEY, range_limits
 from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec, ScheduleSpec
 
-MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented, and their costs are unknown
+MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented
+# the names of ENCODERS in harness/models/resnet.py, which cannot be imported without torch
+ENCODER_NAMES = ("resnet_tiny", "resnet18", "resnet18_cifar", *(f"resnet{depth}" for depth in (34, 50, 101, 152, 200)))
 
 
 def check_pretrain(spec: PretrainSpec) -> None:
     """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
+    if spec.model.encoder not in ENCODER_NAMES:
+        raise StructureError("model.encoder", unknown_name_message(spec.model.encoder, ENCODER_NAMES, "encoder"))
     if not 1 <= spec.model.width <= MAX_WIDTH:
         raise StructureError("model.width", f"must be 1 to {MAX_WIDTH}, not {spec.model.width}")
     check_view(spec.data.views.first, "data.views.first")

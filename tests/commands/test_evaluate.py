@@ -59,6 +59,7 @@ def test_released_encoders_stand_beside_their_published_results(
     monkeypatch.setattr(
         import_, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments)
     )  # saves seconds
+    monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)  # 224 px would take minutes
     names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
     files = [
         str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))

@@ -11,10 +11,14 @@ from safetensors.torch import load_file
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.config.expanded_table import describe_size_differences
 from harness.config.sweep_file import sweep_file_path, sweep_folder
+from harness.core.paths import project_root
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
+from harness.models.resnet import ENCODERS
 from harness.planning.site import read_site
+from harness.specs import pretraining_checks
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import GOLDEN_FOLDER
 from tests.support.checkout import checkout_with_golden_home
@@ -87,11 +91,41 @@ def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys
     for name, file in files.items():
         import_encoder(file, name, read_site().runs, "test", print)
     write_sweep(encoders=list(files))
-    assert evaluated_sizes() == [16] * 3
-    assert evaluated_sizes("imagenet") == [224] * 3
+    assert evaluated_sizes() == evaluated_sizes("imagenet") == [224, 16, 224]
     write_sweep(encoders=list(files), set={"evaluate.data.image_size": 32})
     said = ["224 px, but evaluated at 32 px: released.", "16 px, but evaluated at 32 px: ours."]
     assert size_notes(capsys) == said * 2
+
+
+def describe_import(name: str, size: int) -> None:
+    """Write the description of an imported ResNet-18 that was trained at `size` pixels."""
+    settings = {"encoder": "resnet18", "width": 1, "padding": "torch", "tensors_sha256": "0" * 64}
+    folder = project_root() / "experiments" / "imported"
+    folder.mkdir(exist_ok=True)
+    (folder / f"{name}.yaml").write_text(yaml.safe_dump({**settings, "pretraining_size": size}))
+
+
+@pytest.mark.parametrize("values", ["paper", "profile"])
+@pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
+@pytest.mark.parametrize("evaluation", ["knn_imagenet", "finetune_semi", "transfer_linear", "transfer_finetune"])
+def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str, values: str) -> None:
+    """Check that an import's own size replaces those of evaluation and profile, and that only the user changes it."""
+    describe_import("theirs", 160)
+    write_sweep(encoders=["theirs"], evaluate=evaluation, values=values)
+    assert evaluated_sizes(profile) == [160]
+    said = describe_size_differences(expand_table("mine", profile).replicates)
+    assert said == ["Evaluated at 160 px, not at the protocol's 224 px: theirs."]
+    write_sweep(encoders=["theirs"], evaluate=evaluation, values=values, set={"evaluate.data.image_size": 224})
+    assert evaluated_sizes(profile) == [224]
+    said = describe_size_differences(expand_table("mine", profile).replicates)
+    assert said == ["Pretrained at 160 px, but evaluated at 224 px: theirs."]
+
+
+def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a typing mistake in `model.encoder` gives a sentence, and that every encoder can be named."""
+    assert main(["sweep", "byol_r50_300ep", "--set", "model.encoder=resnet51", "--plan"]) == 2
+    assert "model.encoder: unknown encoder 'resnet51'; did you mean 'resnet50'?" in capsys.readouterr().err
+    assert tuple(ENCODERS) == pretraining_checks.ENCODER_NAMES
 
 
 def test_imported_encoders_have_no_pretraining_to_change(capsys: pytest.CaptureFixture[str]) -> None:
