@@ -1,16 +1,25 @@
 """Functions for notebooks and scripts, such as `harness.results`; docs/python.md shows how to use them.
 
-They read the runs in HARNESS_HOME. Only `sweep` and `search` start runs and write files.
+They read the runs in HARNESS_HOME. Only `sweep` and `search` start runs; `load_encoder` may import an encoder.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 import pandas as pd
 
-from harness.commands.addresses import address_with_seed, resolve_cell, resolve_run_key, warn_if_outdated
+from harness.commands.addresses import (
+    address_with_seed,
+    resolve_cell,
+    resolve_run_key,
+    suggest_missing_run,
+    warn_if_outdated,
+)
+from harness.commands.embed import load_embedder
 from harness.commands.output import print_warning
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
@@ -22,17 +31,15 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.sweep_file import best_sweep_name
 from harness.core.errors import ConfigError
 from harness.core.working_folder import hide_working_folder
+from harness.data.raw_files.class_folders import list_image_names
 from harness.planning.site import read_site
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
 from harness.reporting.tables.marks import MARK_COLUMNS, list_seed_marks
-from harness.specs.base import EncoderSpec, subject_key
-from harness.specs.pretraining import PretrainSpec
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import LiveResults
-from harness.tracking.spec_file import read_spec
 from harness.tracking.sync import sync_runs
 
 if TYPE_CHECKING:
@@ -208,48 +215,28 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
         warn_if_outdated(key, runs)
         points += MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
     if not points:
-        raise ConfigError(f"{address} has reported no metrics yet", _missing_run_remedy(address, profile))
+        raise ConfigError(f"{address} has reported no metrics yet", suggest_missing_run(address, profile))
     reports = pd.DataFrame({"step": point.step, "time": point.time_unix_ms, **point.metrics} for point in points)
     return reports.assign(time=pd.to_datetime(reports["time"], unit="ms", utc=True))
 
 
+@hide_working_folder()
 def load_encoder(
-    address: str, seed: int | None = None, profile: str = "laptop", image_size: int | None = None
+    encoder: str | os.PathLike[str], seed: int | None = None, profile: str = "laptop", image_size: int | None = None
 ) -> Embedder:
-    """Return a trained encoder, which computes the features of images.
+    """Return an encoder that computes the features of images.
 
     Args:
-        address: a cell such as `table5b:byol`, or the first characters of a run key. The key of an evaluation stands
-            for the encoder that it evaluates.
+        encoder: a cell such as `table5b:byol`, the first characters of a run key, or an encoder from elsewhere, such
+            as `timm/resnet50.tv_in1k` or a file. The key of an evaluation stands for the encoder that it evaluates.
         seed: the seed of the cell; by default, its first seed.
         profile: the scale of the experiments.
-        image_size: the height and width in pixels to which images are resized; by default, as in the pretraining.
+        image_size: the height and width in pixels to which images are resized; by default, the encoder's own size.
 
     """
-    from harness.evaluation.embedding import Embedder  # noqa: PLC0415  # imports torch
-    from harness.execution import encoders  # noqa: PLC0415  # imports torch
-
-    runs, address = read_site().runs, address_with_seed(address, seed)
-    key = resolve_run_key(address, profile, runs)
-    try:
-        key = subject_key(read_spec(runs, key)) or key
-        spec, network = read_spec(runs, key, EncoderSpec), encoders.load_encoder(runs, key)
-    except FileNotFoundError:
-        record = runs.read(key)
-        if record is not None and record.state == "diverged":
-            raise ConfigError(f"{address} has no encoder, because its pretraining diverged") from None
-        raise ConfigError(f"{address} has no encoder yet", _missing_run_remedy(address, profile)) from None
-    size = spec.data.image_size if image_size is None and isinstance(spec, PretrainSpec) else image_size
-    if size is None:
-        raise ConfigError(f"{address} was not pretrained here", "give the size of its images, such as image_size=224")
-    warn_if_outdated(key, runs)
-    return Embedder(network, size)
+    return load_embedder(address_with_seed(os.fspath(encoder), seed), profile, image_size, "image_size=224")
 
 
-def _missing_run_remedy(address: str, profile: str) -> str:
-    """Say which command executes the run of a cell, or shows the progress of a run that was named by its key."""
-    if ":" not in address:
-        return "`harness status` shows its progress"
-    table, cell, *seed = address.split(":")
-    seeds = f" --seeds {int(seed[0]) + 1}" if seed else ""
-    return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` executes its runs"
+def list_images(folder: str | os.PathLike[str]) -> list[Path]:
+    """Return the images in a folder and its subfolders, in the order of the rows of `encoder.embed(folder)`."""
+    return [Path(folder, name) for name in list_image_names(Path(folder), print_warning)]

@@ -67,6 +67,9 @@ VERB_GROUPS = {
     "Exchange encoders and results": {
         "import": Verb("import an encoder from another project, so that tables can use it", "resnet50.pth --as theirs"),
         "export": Verb("write the encoder of a run for use in other projects", "table5b:byol --format torchvision"),
+        "embed": Verb(
+            "write the features of the images in a folder", "timm/resnet50.tv_in1k photos --out features.parquet"
+        ),
         "export-results": Verb("write a file with all data that reports need", "results.json.gz"),
         "publish": Verb("write an encoder or all results for the web", "results --out website"),
     },

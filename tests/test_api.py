@@ -114,6 +114,9 @@ def test_every_form_of_images_gives_the_same_features(request: pytest.FixtureReq
     torch.testing.assert_close(encoder.embed([Image.fromarray(one) for one in pixels[:3]]), found[:3])
     torch.testing.assert_close(encoder.embed(Image.fromarray(pixels[0])), found[:1])
     torch.testing.assert_close(encoder(encoder.preprocess(pixels[:3])), found[:3])
+    torch.testing.assert_close(encoder.embed([pixels[0], torch.from_numpy(pixels[1]).permute(2, 0, 1)]), found[:2])
+    torch.testing.assert_close(encoder.embed(pixels[0, ..., ::-1].copy()[..., ::-1]), found[:1])
+    assert encoder.embed([]).shape == (0, encoder.features)
     device = "cuda" if torch.cuda.is_available() else request.getfixturevalue("accelerator").NAME
     torch.testing.assert_close(encoder.to(device).embed(pixels[:3]).cpu(), found[:3], rtol=1e-4, atol=1e-4)
     with pytest.raises(ValueError, match=r"not float32 of shape \(2, 3, 16, 16\)"):

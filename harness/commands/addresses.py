@@ -72,6 +72,15 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     )
 
 
+def suggest_missing_run(address: str, profile: str) -> str:
+    """Say which command executes the run of a cell, or shows the progress of a run that was named by its key."""
+    if ":" not in address:
+        return "`harness status` shows its progress"
+    table, cell, *seed = address.split(":")
+    seeds = f" --seeds {int(seed[0]) + 1}" if seed else ""
+    return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` executes its runs"
+
+
 def is_run_outdated(key: str, runs: RunsFolder) -> bool:
     """Return whether a run has finished, and something that it was made from has changed since."""
     record = runs.read(key)

@@ -25,6 +25,17 @@ def is_accelerator(device: torch.device) -> bool:
     return device.type != "cpu"
 
 
+def choose_device(name: str | None) -> torch.device:
+    """Return the device of this name, or else a GPU if there is one; raise ConfigError if torch cannot use it."""
+    try:
+        device = torch.device(name or ("cuda" if torch.cuda.is_available() else "cpu"))
+    except RuntimeError:
+        raise ConfigError(f"there is no device '{name}'", "give cpu, cuda or cuda:1") from None
+    if is_accelerator(device):
+        require_gpu(str(device))
+    return device
+
+
 def require_gpu(device: str) -> None:
     """Raise ConfigError unless torch can compute on this GPU.
 

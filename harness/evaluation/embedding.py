@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import hashlib
+import os
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from itertools import islice
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
 
 import numpy as np
 import torch
@@ -10,29 +17,54 @@ from numpy.typing import NDArray
 from PIL.Image import Image
 from torch import Tensor, nn
 
+from harness.core.errors import DataError
+from harness.core.parallel_map import map_in_order, usable_cores
+from harness.core.progress_bar import ProgressBar
+from harness.core.signals import print_notice
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import largest_square_params
+from harness.data.raw_files.class_folders import list_image_names
+from harness.data.raw_files.images import decode_image
 from harness.evaluation.feature_cache import FEATURE_BATCH, float32_inference
-from harness.models.resnet import ResNet
+from harness.models.encoder import Encoder
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
-# PIL images of any sizes, or an array or tensor of type uint8 and shape (N, H, W, 3) or (N, 3, H, W)
-Images = Sequence[Image] | NDArray[np.uint8] | Tensor
+# a file, a PIL image, or an array or tensor of type uint8 and shape (H, W, 3) or (3, H, W)
+OneImage = str | os.PathLike[str] | Image | NDArray[np.uint8] | Tensor
+# an image, a folder, images of any sizes, or stacked arrays or tensors
+Images = OneImage | Iterable[OneImage]
+BATCHES_AHEAD = 2  # this many batches are decoded while the network computes
+
+
+class Crop(NamedTuple):
+    """The resized centre of an image.
+
+    Attributes:
+        pixels: uint8 (size, size, 3); None if the image cannot be read.
+        sha256: the hash of the image's file; empty if there is no file that can be opened.
+        problem: why the image cannot be read.
+
+    """
+
+    pixels: Tensor | None
+    sha256: str = ""
+    problem: str = ""
 
 
 class Embedder(nn.Module):
     """An encoder with the preprocessing of its images; it starts in eval mode.
 
     Attributes:
+        key: the key of the encoder's run.
         features: the number of features of each image.
         image_size: the height and width in pixels to which images are resized.
 
     """
 
-    def __init__(self, network: ResNet, image_size: int) -> None:
+    def __init__(self, network: Encoder, key: str, image_size: int) -> None:
         super().__init__()
-        self.network, self.features, self.image_size = network, network.features, image_size
+        self.network, self.key, self.features, self.image_size = network, key, network.features, image_size
         self.eval()
 
     def forward(self, x: Tensor) -> Tensor:
@@ -40,31 +72,129 @@ class Embedder(nn.Module):
         features: Tensor = self.network(x)
         return features
 
-    def embed(self, images: Image | Images) -> Tensor:
-        """Return the features (N, features) of one image or several images, computed in batches without gradients."""
-        several = [images] if isinstance(images, Image) else images
+    def embed(self, images: Images) -> Tensor:
+        """Return the features (N, features) of images on the CPU, computed in batches without gradients.
+
+        The rows of a folder are in the order of `harness.list_images`. A file that cannot be decoded is named on
+        stderr, and its row is NaN, so that the other rows keep their places.
+        """
+        several = _list_each(images)
+        features = torch.empty(len(several), self.features)
+        with ProgressBar("features", print_notice) as progress, closing(self.embed_each([several])) as embedded:
+            for row, (crop, vector) in enumerate(embedded):
+                features[row] = vector
+                if crop.problem:
+                    print_notice(f"{several[row]} has no features (NaN): {crop.problem}")
+                if crop.sha256:  # images in memory are often embedded in a loop, which has its own progress
+                    progress(row + 1, len(several))
+        return features
+
+    def embed_each(self, groups: Sequence[Sequence[OneImage]]) -> Generator[tuple[Crop, Tensor], None, None]:
+        """Yield the crop and the features of each image; those of an unreadable file are NaN.
+
+        No batch has images of two groups, so that not even the rounding of a group's features depends on the others.
+        """
         device = next(self.parameters()).device
-        batches = (several[start : start + FEATURE_BATCH] for start in range(0, len(several), FEATURE_BATCH))
-        with float32_inference():
-            return torch.cat([self(self.preprocess(batch).to(device)) for batch in batches])
+        network, batch_size = self.network, FEATURE_BATCH
+        # one PIL image may be in the list twice, and two threads must not decode it at the same time
+        images = (_to_path_or_pixels(image) for group in groups for image in group)
+        with (
+            ThreadPoolExecutor(usable_cores(), thread_name_prefix="images") as pool,
+            closing(map_in_order(pool, self._crop, images, BATCHES_AHEAD * batch_size)) as crops,
+        ):
+            for group in groups:
+                for start in range(0, len(group), batch_size):
+                    batch = list(islice(crops, min(batch_size, len(group) - start)))
+                    vectors = torch.full((len(batch), self.features), torch.nan)
+                    if readable := {row: crop.pixels for row, crop in enumerate(batch) if crop.pixels is not None}:
+                        with float32_inference():
+                            views = _normalise(torch.stack([*readable.values()]).to(device))
+                            vectors[[*readable]] = network(views).cpu()
+                    yield from zip(batch, vectors, strict=True)
 
     def preprocess(self, images: Images) -> Tensor:
         """Cut the largest central square out of each image, resize it, and normalise its colours."""
-        return torch.cat([self._view(pixels) for pixels in _to_uint8_batches(images)])
+        crops = []
+        for image in _list_each(images):
+            crop = self._crop(_to_path_or_pixels(image))
+            if crop.pixels is None:
+                raise DataError(f"{image}: {crop.problem}", "leave it out")
+            crops.append(crop.pixels)
+        return _normalise(torch.stack(crops))
 
-    def _view(self, pixels: Tensor) -> Tensor:
-        """Preprocess images of the same size, given as uint8 (N, H, W, 3)."""
-        height, width = (np.full(len(pixels), side) for side in pixels.shape[1:3])
-        whole = largest_square_params(height, width)
-        return augment.make_views(crop_and_resize(pixels, whole, self.image_size), whole, IMAGENET_MEAN, IMAGENET_STD)
+    def _crop(self, image: Path | Tensor) -> Crop:
+        """Return the resized centre of a file, or of uint8 pixels (H, W, 3)."""
+        sha256 = ""
+        if isinstance(image, Path):
+            try:
+                with _open_and_hash(image) as (file, sha256):
+                    image = torch.from_numpy(decode_image(file))
+            except DataError as error:
+                return Crop(None, sha256, str(error))
+        height, width = (np.array([side]) for side in image.shape[:2])
+        return Crop(crop_and_resize(image[None], largest_square_params(height, width), self.image_size)[0], sha256)
 
 
-def _to_uint8_batches(images: Images) -> list[Tensor]:
-    """Return images as uint8 tensors (N, H, W, 3); PIL images may differ in size, so each gets its own tensor."""
-    if isinstance(images, Sequence):
-        return [torch.from_numpy(np.array(image.convert("RGB")))[None] for image in images]
-    pixels = torch.as_tensor(images)
-    if pixels.dtype == torch.uint8 and pixels.ndim == 4 and 3 in (pixels.shape[1], pixels.shape[3]):
-        return [pixels if pixels.shape[3] == 3 else pixels.permute(0, 2, 3, 1)]
-    description = f"{str(pixels.dtype).removeprefix('torch.')} of shape {tuple(pixels.shape)}"
-    raise ValueError(f"images must be PIL images, or uint8 of shape (N, H, W, 3) or (N, 3, H, W), not {description}")
+def hash_image_file(path: Path) -> str:
+    """Return the hash that the crop of a file would have, without decoding the file."""
+    try:
+        with _open_and_hash(path) as (_, sha256):
+            return sha256
+    except DataError:
+        return ""
+
+
+@contextmanager
+def _open_and_hash(path: Path) -> Iterator[tuple[BinaryIO, str]]:
+    """Yield an open file and its SHA-256; raise DataError if it cannot be read."""
+    try:
+        if not path.is_file():  # reading a pipe or a device may never end
+            raise DataError("it is not a file")
+        with path.open("rb") as file:
+            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+            file.seek(0)
+            yield file, sha256
+    except OSError as error:
+        raise DataError(f"it cannot be read ({error.strerror})") from error
+
+
+def _normalise(crops: Tensor) -> Tensor:
+    """Convert uint8 crops (N, size, size, 3) to the input of an encoder."""
+    sides = np.full(len(crops), crops.shape[1])
+    return augment.make_views(crops, largest_square_params(sides, sides), IMAGENET_MEAN, IMAGENET_STD)
+
+
+def _list_each(images: Images) -> list[OneImage]:
+    """Return the images that an argument stands for; raise DataError at once if a path is mistyped."""
+    if isinstance(images, str | os.PathLike) and Path(images).is_dir():
+        return [os.path.join(images, name) for name in list_image_names(Path(images), print_notice)]
+    if isinstance(images, np.ndarray | Tensor) and images.ndim > 1:
+        _require_pixels(images, (3, 4))
+        return list(images) if images.ndim == 4 else [images]
+    several: list[OneImage] = [images] if isinstance(images, str | os.PathLike | Image) else list(images)
+    for image in several:
+        if isinstance(image, str | os.PathLike) and not os.path.lexists(image):
+            raise DataError(f"{image} does not exist", "name an image or a folder of images")
+    return several
+
+
+def _to_path_or_pixels(image: OneImage) -> Path | Tensor:
+    """Return the path of a file, or the pixels of any other image as uint8 (H, W, 3) on the CPU."""
+    if isinstance(image, str | os.PathLike):
+        return Path(image)
+    if isinstance(image, Image):
+        return torch.from_numpy(decode_image(image))
+    # torch takes neither read-only arrays nor reversed ones, such as `bgr[..., ::-1]`
+    pixels = image.cpu() if isinstance(image, Tensor) else torch.from_numpy(np.array(image))
+    _require_pixels(pixels, (3,))
+    return pixels if pixels.shape[2] == 3 else pixels.permute(1, 2, 0)
+
+
+def _require_pixels(pixels: NDArray[np.uint8] | Tensor, dimensions: tuple[int, ...]) -> None:
+    """Raise ValueError unless these are RGB pixels; floats are refused, because their scale cannot be known."""
+    dtype, shape = str(pixels.dtype).removeprefix("torch."), tuple(pixels.shape)
+    if dtype != "uint8" or len(shape) not in dimensions or 3 not in (shape[-3], shape[-1]) or 0 in shape[-3:]:
+        raise ValueError(
+            f"an image must be a path, a PIL image, or uint8 of shape (H, W, 3) or (3, H, W), not {dtype} of shape "
+            f"{shape}; for normalised images, call encoder(x)"
+        )

@@ -70,6 +70,7 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "paper": ("table5b --from laptop.json.gz", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
     "compare": ("laptop.json.gz laptop.json.gz table5b", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
     "export": ("table5b:byol", 0, {}),
+    "embed": ("table5b:byol images --out features.parquet", 0, {}),
     "publish": ("table5b:byol --out published", 0, {}),
     "retire": ("{key} --reason test", 0, {}),
     "gc": ("--yes", 0, {}),

@@ -1,4 +1,4 @@
-"""List a user's images that are in a folder for each class, and account for every file that is not used."""
+"""List a user's images, with or without a folder for each class, and account for every file that is not used."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ WITHOUT_CLASS = "files outside the folders of classes"
 LINKED_FOLDERS = "links to folders inside a class"
 NO_IMAGES = "files without the ending of a supported image format"
 MAX_SUFFIXES_SHOWN = 5
+CLASS_LEVELS = 2  # the folder of a class is at most this deep, as in FOLDER/train/<class>
 
 _LeftOut = defaultdict[str, list[Path]]
 
@@ -37,9 +38,7 @@ def list_class_folders(root: Path, say: Callable[[str], None]) -> list[tuple[str
         }
     except OSError as error:
         raise DataError(f"{error.filename} cannot be read ({error.strerror})") from error
-    for reason, paths in left_out.items():
-        suffixes = f" ({_count_suffixes(paths)})" if reason == NO_IMAGES else ""
-        say(f"left out: {len(paths)} {reason}{suffixes}, such as {paths[0].relative_to(root)}")
+    _tell_of_left_out(root, left_out, say)
     for folder, files in images.items():
         if not files:
             raise DataError(f"{folder} contains no images", LAYOUT)
@@ -48,6 +47,25 @@ def list_class_folders(root: Path, say: Callable[[str], None]) -> list[tuple[str
     if deep := [file for folder, files in images.items() for file in files if file.parent != folder]:
         say(f"{len(deep)} images are in subfolders of their class, such as {deep[0].relative_to(root)}")
     return [(tops[folder.parent], folder.name, file) for folder, files in images.items() for file in files]
+
+
+def list_image_names(root: Path, say: Callable[[str], None]) -> list[str]:
+    """Return the paths of all images in a folder and its subfolders, relative to it and sorted within each folder."""
+    left_out: _LeftOut = defaultdict(list)
+    try:
+        names = [str(file.relative_to(root)) for file in _walk_images(root, left_out, CLASS_LEVELS)]
+    except OSError as error:
+        raise DataError(f"{error.filename} cannot be read ({error.strerror})", "name a folder of images") from error
+    _tell_of_left_out(root, left_out, say)
+    if not names:
+        raise DataError(f"{root} contains no images", "name a folder with files such as .jpg or .png")
+    return names
+
+
+def _tell_of_left_out(root: Path, left_out: _LeftOut, say: Callable[[str], None]) -> None:
+    for reason, paths in left_out.items():
+        suffixes = f" ({_count_suffixes(paths)})" if reason == NO_IMAGES else ""
+        say(f"left out: {len(paths)} {reason}{suffixes}, such as {paths[0].relative_to(root)}")
 
 
 def _find_split_folders(root: Path) -> dict[Path, str]:
@@ -77,8 +95,11 @@ def _list_classes(top: Path, left_out: _LeftOut) -> list[Path]:
     return folders
 
 
-def _walk_images(folder: Path, left_out: _LeftOut) -> Iterator[Path]:
-    """Yield the images in a folder and in its subfolders, and add everything else to `left_out`."""
+def _walk_images(folder: Path, left_out: _LeftOut, linked_levels: int = 0) -> Iterator[Path]:
+    """Yield the images in a folder and in its subfolders, and add everything else to `left_out`.
+
+    Links to folders are followed only in the first `linked_levels` levels, where they may be splits or classes.
+    """
     for path in sorted(folder.iterdir()):
         if path.name.startswith("."):
             left_out[HIDDEN].append(path)
@@ -86,10 +107,10 @@ def _walk_images(folder: Path, left_out: _LeftOut) -> Iterator[Path]:
             yield path
         elif not path.is_dir():
             left_out[NO_IMAGES].append(path)
-        elif path.is_symlink():  # it may lead in a circle, or into another class
-            left_out[LINKED_FOLDERS].append(path)
+        elif path.is_symlink() and (linked_levels <= 0 or folder.resolve().is_relative_to(path.resolve())):
+            left_out[LINKED_FOLDERS].append(path)  # it may lead in a circle, or into another class
         else:
-            yield from _walk_images(path, left_out)
+            yield from _walk_images(path, left_out, linked_levels - 1)
 
 
 def _refuse_unknown_splits(images: dict[Path, list[Path]]) -> None:

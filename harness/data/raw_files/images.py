@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import io
 from dataclasses import dataclass
+from typing import BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
@@ -51,7 +52,7 @@ def encode_image(image: source.SourceImage, store: str) -> EncodedImage:
     if isinstance(image, bytes) and not image:
         raise DataError("the file is empty")
     if store == "raw":
-        pixels = image if isinstance(image, np.ndarray) else np.asarray(_to_rgb(_load_pixels(_open_image(image))))
+        pixels = image if isinstance(image, np.ndarray) else decode_image(image)
         return EncodedImage(_require_rgb_pixels(pixels).tobytes(), *pixels.shape[:2])
     longest = int(store.removeprefix(LONGEST_SIDE_PREFIX)) if store.startswith(LONGEST_SIDE_PREFIX) else None
     if isinstance(image, np.ndarray):
@@ -61,6 +62,11 @@ def encode_image(image: source.SourceImage, store: str) -> EncodedImage:
     if kind or (longest and max(picture.size) > longest):
         return _encode_jpeg(_load_pixels(picture), kind, longest)
     return EncodedImage(image, picture.height, picture.width, grey=picture.mode == "L")
+
+
+def decode_image(image: bytes | BinaryIO | Pictures.Image) -> NDArray[np.uint8]:
+    """Return the RGB pixels (height, width, 3) of a file or picture; raise DataError if it cannot be decoded."""
+    return np.array(_to_rgb(_load_pixels(image if isinstance(image, Pictures.Image) else _open_image(image))))
 
 
 def hash_pixels(data: bytes) -> str:
@@ -85,9 +91,9 @@ def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
     return f"it is a {kind}" if kind else None
 
 
-def _open_image(data: bytes) -> Pictures.Image:
+def _open_image(data: bytes | BinaryIO) -> Pictures.Image:
     try:
-        return Pictures.open(io.BytesIO(data), formats=ALLOWED_FORMATS)
+        return Pictures.open(io.BytesIO(data) if isinstance(data, bytes) else data, formats=ALLOWED_FORMATS)
     except MemoryError:  # running out of memory does not mean that this image is broken
         raise
     except UnidentifiedImageError as error:  # its message has only the address of a Python object
