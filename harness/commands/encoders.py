@@ -2,14 +2,43 @@
 
 from __future__ import annotations
 
+import difflib
+import hashlib
+import os
+import re
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from harness.commands.import_ import import_encoder
-from harness.config.experiment_files import experiment_file_names, read_experiment_file
-from harness.core.from_dict import from_dict
+from harness.commands.addresses import resolve_run_key, warn_if_outdated
+from harness.commands.output import print_warning
+from harness.config.encoder_descriptions import FILE_ENDINGS, EncoderDescription, read_description
+from harness.config.expand import declared_cell_ids
+from harness.config.experiment_files import experiment_file_names, unnamed_encoders_folder
+from harness.config.sweep_file import sweep_names
+from harness.core.atomic_write import write_user_file
+from harness.core.errors import ConfigError, UserError
+from harness.core.limited_process import memory_limit_for, run_with_memory_limit
+from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
+from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
+from harness.interop.model_folders import is_model_folder, list_model_files
+from harness.planning.site import read_site
+from harness.specs.base import EncoderSpec, subject_key
 from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from harness.tracking.git_commit import current_commit
+from harness.tracking.spec_file import read_spec
+
+ENCODER_HELP = (
+    "a model on the hub such as timm/resnet50.tv_in1k, a folder of timm or transformers, a checkpoint, a .py file, a "
+    "cell such as table5b:byol, a sweep, or a name from `harness import --as`"
+)
+LIBRARY_BYTES = 1_500_000_000  # the memory that timm or transformers may need themselves, and for two images
+_RUN_KEY = re.compile(r"[0-9a-f]{4,16}")
 
 
 class NamedEncoder(NamedTuple):
@@ -30,11 +59,153 @@ class NamedEncoder(NamedTuple):
 
 
 def resolve_encoder(word: str, profile: str) -> NamedEncoder:
-    """Return the encoder that a word names; `profile` is that of a cell."""
-    name = word
-    if word not in experiment_file_names("imported") and Path(word).is_file():
-        name = Path(word).stem
-        import_encoder(Path(word), name)
-    described = dict(read_experiment_file("imported", name, f"ENCODER at {profile}").data)
-    size, _ = described.pop("pretraining_size", None), described.pop("source", None)
-    return NamedEncoder(name, run_key(from_dict(ImportedEncoderSpec, {"kind": "imported", **described})), size, word)
+    """Return the encoder that a word names, after importing it if necessary; `profile` is that of a cell.
+
+    The home remembers which encoder a model of the hub, or files with a certain content, have given.
+    """
+    if word in experiment_file_names("imported"):
+        name = word
+        _warn_if_source_changed(name, read_description(name))
+    else:
+        note = _find_note(word, profile)
+        name = note.read_text(encoding="utf-8") if note is not None and note.is_file() else ""
+        if name not in experiment_file_names("imported") or not _is_stored(read_description(name).spec):
+            name = import_word(word, None, profile, NO_OPTIONS, print_warning)
+            if note is not None and note == _find_note(word, profile):  # a training may be writing the file
+                write_user_file(note, name.encode(), "set HARNESS_HOME to a writable folder")
+    described = read_description(name)
+    return NamedEncoder(name, run_key(described.spec), described.image_size, described.title)
+
+
+def names_own_run(word: str) -> bool:
+    """Return whether a word has the form of a cell, a sweep or a run key, and is no file and no imported encoder."""
+    if word in experiment_file_names("imported") or os.path.exists(word):
+        return False
+    return (":" in word and "/" not in word) or word in sweep_names() or bool(_RUN_KEY.fullmatch(word))
+
+
+def find_own_run(word: str, profile: str) -> str:
+    """Return the key of the run that a cell, a sweep of one cell, or the beginning of a key names."""
+    if word in sweep_names():
+        first, *others = declared_cell_ids(word)
+        if others:
+            raise ConfigError(f"the sweep {word} has {1 + len(others)} cells", f"name one, such as {word}:{first}")
+        word = f"{word}:{first}"
+    return resolve_run_key(word, profile, read_site().runs)
+
+
+def import_word(word: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]) -> str:
+    """Import what a word names now, and return the name of its description; without `name`, the home has it."""
+    path = Path(word).expanduser()
+    if names_own_run(word):
+        return _import_own_run(word, name, profile, options, say)
+    if os.path.exists(path) or os.path.exists(f"{path}.index"):
+        return _import_path(path, name, options, say, word)
+    if not HUB_NAME.fullmatch(word) or FILE_ENDINGS.search(word):
+        raise _unknown_word(word)
+    unnamed_encoders_folder().mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="fetching-", dir=unnamed_encoders_folder()) as folder:
+        fetched = Path(folder) / path.name
+        fetch_model(word, fetched, say)
+        return _import_path(fetched, name, options, say, word)
+
+
+def _import_path(path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], word: str) -> str:
+    if path.suffix == ".py":  # the user's own code, which may load weights of any size
+        return _import_in_this_process(path, name, options, say, word)
+    limit = memory_limit_for(path) + LIBRARY_BYTES * (is_model_folder(path) or options.architecture is not None)
+    # import the module before memory is limited, so that torch's own memory does not count towards the limit
+    module, arguments = "harness.interop.importing", (path, name, options, say, word)
+    return run_with_memory_limit(_import_in_this_process, *arguments, limit_bytes=limit, files=word, preload=module)
+
+
+def _import_in_this_process(
+    path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], word: str
+) -> str:
+    from harness.interop import importing  # noqa: PLC0415  # imports torch
+
+    return importing.import_encoder(path, name, read_site().runs, current_commit(), say, options, word)
+
+
+def _import_own_run(
+    word: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]
+) -> str:
+    """Import a copy of the encoder of one of our runs, which stays as it is if that run is retired or repeated."""
+    from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
+    from harness.interop import checked_encoders, importing  # noqa: PLC0415  # imports torch
+
+    if replace(options, image_size=None) != NO_OPTIONS:
+        raise ConfigError(f"{word} is a run of this project", "leave out all options but --image-size")
+    runs, key = read_site().runs, _find_own_encoder(word, profile)
+    spec, state = read_spec(runs, key, EncoderSpec), load_encoder(runs, key).state_dict()
+    size, definition = spec.data.image_size if isinstance(spec, PretrainSpec) else None, b""
+    if isinstance(spec, ImportedEncoderSpec):
+        described = (read_description(known) for known in experiment_file_names("imported"))
+        size = next((known.image_size for known in described if known.spec == spec), None)
+        definition = b"" if spec.has_feature_maps else (runs.run_folder(key) / spec.definition_file).read_bytes()
+    copy = checked_encoders.copy_own_encoder(spec, state, options.image_size or size, definition)
+    source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
+    return importing.store_encoder(copy, source, name, word, runs, current_commit(), say)
+
+
+def _find_own_encoder(word: str, profile: str) -> str:
+    """Return the key of the encoder of one of our runs; raise ConfigError if it does not exist yet."""
+    runs, key = read_site().runs, find_own_run(word, profile)
+    if (runs.run_folder(key) / "spec.json").exists():
+        key = subject_key(read_spec(runs, key)) or key
+        is_untrained = read_spec(runs, key, EncoderSpec).initial_seed is not None
+        if is_untrained or (runs.attempt_folder(key) / "encoder.safetensors").exists():
+            return key
+    raise ConfigError(f"{word} has no encoder yet at the profile {profile}", "`harness status` shows what is missing")
+
+
+def _find_note(word: str, profile: str) -> Path | None:
+    """Return the file that names the encoder which a word gives with its present content; None if none can tell."""
+    if names_own_run(word):
+        runs, key = read_site().runs, _find_own_encoder(word, profile)
+        warn_if_outdated(key, runs)
+        record = runs.read(key)
+        content: str | None = f"{key} {record.output if record else ''}"
+    elif os.path.exists(path := Path(word).expanduser()):
+        # a Python file may load its weights from anywhere
+        content = None if path.suffix == ".py" else _content_sha256(path, word)
+    else:
+        content = "hub" if HUB_NAME.fullmatch(word) and not os.path.exists(f"{path}.index") else None
+    if content is None:
+        return None
+    return unnamed_encoders_folder() / "words" / hashlib.sha256(os.fsencode(f"{word} {content}")).hexdigest()[:32]
+
+
+def _content_sha256(path: Path, word: str) -> str | None:
+    """Return the hash that an import gives its source; None for TensorFlow's checkpoints, whose files only it knows."""
+    if is_model_folder(path):
+        return files_sha256(list_model_files(path, word))
+    return files_sha256([path]) if path.is_file() and path.suffix != ".index" else None
+
+
+def _is_stored(spec: ImportedEncoderSpec) -> bool:
+    runs, key = read_site().runs, run_key(spec)
+    record = runs.read(key)
+    return record is not None and record.state == "done" and (runs.attempt_folder(key) / "encoder.safetensors").exists()
+
+
+def _warn_if_source_changed(name: str, described: EncoderDescription) -> None:
+    """Tell the user if the file from which a name was imported holds something else now."""
+    word = str(described.source.get("word", ""))
+    with suppress(UserError):  # the encoder does not need its source any more
+        if word and _content_sha256(Path(word).expanduser(), word) not in (None, described.source.get("sha256")):
+            print_warning(f"{word} has changed since it was imported; {name} means the old weights, {word} the new")
+
+
+def _unknown_word(word: str) -> ConfigError:
+    """Return the error for a word that names nothing, with the nearest words that do."""
+    names, folder = experiment_file_names("imported"), Path(word).parent
+    known = [read_description(name).title for name in names] + sweep_names()
+    with suppress(OSError):
+        known += [str(path) for path in folder.iterdir() if FILE_ENDINGS.search(path.name) or is_model_folder(path)]
+    near = difflib.get_close_matches(word, dict.fromkeys(known))
+    if not near and "/" not in word and not FILE_ENDINGS.search(word):
+        bare = [name.removeprefix("timm/") for name in list_timm_names()]
+        near = [f"timm/{name}" for name in difflib.get_close_matches(word, bare)]
+    remedy = f"did you mean {', '.join(near)}?" if near else f"name {ENCODER_HELP}"
+    return ConfigError(f"ENCODER: there is no file and no encoder '{word}'", remedy)

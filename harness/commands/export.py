@@ -5,14 +5,16 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from pathlib import Path
 
-from harness.commands.addresses import address_with_seed, resolve_run_key, warn_if_outdated
-from harness.commands.arguments import add_run_address
+from harness.commands.addresses import address_with_seed, warn_if_outdated
+from harness.commands.arguments import add_profile
+from harness.commands.encoders import ENCODER_HELP, find_own_run, names_own_run, resolve_encoder
 from harness.commands.output import print_line
 from harness.planning.site import read_site
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    add_run_address(parser)
+    add_profile(parser)
+    parser.add_argument("address", metavar="ENCODER", help=f"a run key or its first characters, {ENCODER_HELP}")
     parser.add_argument(
         "--format",
         dest="form",
@@ -35,7 +37,10 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     """Write the encoder of a run to a file for use in other projects."""
     from harness.interop import exporting  # noqa: PLC0415  # imports torch
 
-    site = read_site()
-    key = resolve_run_key(address_with_seed(address, seed), profile, site.runs)
+    site, word = read_site(), address_with_seed(address, seed)
+    if names_own_run(word):
+        key, size = find_own_run(word, profile), None
+    else:
+        _, key, size, _ = resolve_encoder(word, profile)
     warn_if_outdated(key, site.runs)
-    return exporting.export_encoder(key, form, out, site.runs, print_line)
+    return exporting.export_encoder(key, form, out, site.runs, print_line, size)

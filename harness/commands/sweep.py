@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from argparse import ArgumentParser
 from collections.abc import Callable
 from dataclasses import replace
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands.arguments import add_profile, comma_separated, positive_int
+from harness.commands.encoders import resolve_encoder
 from harness.commands.output import print_line, print_table, text_table
 from harness.commands.plan import PlanOptions, estimate_plan, plan
 from harness.commands.planning import print_size_differences
@@ -16,7 +18,7 @@ from harness.commands.run import run
 from harness.commands.sweep_declaration import SweepDraft, compose_sweep, draft_sweep, open_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cell_ids
-from harness.config.sweep_file import SWEEP_OPTIONS, read_sweep, rename_methods, sweep_file_path, sweep_names
+from harness.config.sweep_file import SWEEP_OPTIONS, SweepFile, read_sweep, rename_methods, sweep_file_path, sweep_names
 from harness.config.sweep_table import varied_settings
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
@@ -76,9 +78,21 @@ def sweep(**arguments: Any) -> int:
         declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
     else:
         declared, document = compose_sweep(fields, options.name)
+    if not known:
+        declared = _import_encoders(declared, document.path.parent, options.profile)
     if options.write is not None:
         return _write_declaration(_relabel(SweepDraft(declared, document, None), options), options.write, options)
     return plan_or_run(open_sweep(options.what) if known else draft_sweep(declared, document), options, run_sweep)
+
+
+def _import_encoders(declared: SweepFile, folder: Path, profile: str) -> SweepFile:
+    """Return a sweep that names its encoders as they are imported; paths are relative to `folder`, that of its file."""
+    names = {
+        word: resolve_encoder(display_path(folder / word) if os.path.exists(folder / word) else word, profile).name
+        for word in declared.encoders
+    }
+    labels = {names.get(name, name): text for name, text in declared.labels.items()}
+    return replace(declared, encoders=tuple(dict.fromkeys(names.values())), labels=labels)
 
 
 def plan_or_run(draft: SweepDraft, options: SweepOptions, finish: Callable[[str, str], int]) -> int:

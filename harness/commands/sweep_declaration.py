@@ -15,6 +15,7 @@ from harness.config.experiment_files import experiment_file_names
 from harness.config.search_space import SearchConfig
 from harness.config.search_state import read_stopped_trainings, stopped_trainings_path
 from harness.config.sweep_file import (
+    MAX_NAME_LENGTH,
     SWEEP_OPTIONS,
     SweepDocument,
     SweepFile,
@@ -110,7 +111,7 @@ def compose_sweep(fields: Mapping[str, Any], name: str | None) -> tuple[SweepFil
     parts += [setting.rpartition(".")[2] for setting in settings]
     if over or len(parts) == 1:  # the name of the recipe alone is not allowed
         parts.append("search" if over else "sweep")
-    name = name or "-".join(parts)
+    name = name or "-".join(parts)[:MAX_NAME_LENGTH]
     return read_sweep(sweep_file_path(name), typed=yaml.safe_dump({"sweep": name, **fields}, sort_keys=False))
 
 

@@ -8,18 +8,17 @@ from typing import Any, NamedTuple, TypeVar
 
 from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.defaults import with_defaults, with_derived_settings
+from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import ReplacedSetting
 from harness.config.experiment_files import read_experiment_file
 from harness.config.layered_config import LayeredConfig
 from harness.config.profile import ProfileFile, SettingConversion, apply_chosen_precision, apply_profile
-from harness.config.sweep_file import read_imported_file
 from harness.config.table_file import EVALUATION_PREFIX, TableFile
 from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.base import EncoderSpec, EvaluationConfig
-from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
@@ -145,13 +144,8 @@ def _replaced_settings(
 def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> CellEncoder:
     """Return the imported encoder that a file in experiments/imported describes."""
     assert cell.imported is not None, "the cell has no imported encoder"
-    document = read_imported_file(cell.imported, context.document, cell.recipe_where)
-    config = LayeredConfig(document, drop=("source", "pretraining_size"))
-    config.add("kind", "imported")
-    spec = config.build(ImportedEncoderSpec, lambda _spec: None)
-    pretraining_size = document.data.get("pretraining_size")
-    if not isinstance(pretraining_size, int | None):
-        raise document.error("pretraining_size", f"must be a number of pixels, not {pretraining_size!r}")
+    described = read_description(cell.imported, cell.recipe_where)
+    spec, pretraining_size = described.spec, described.image_size
     at_paper_scale = replace(context.table, values="paper")
     unchanged_recipe = replace(cell, recipe=cell.recipe or _RECIPE_FOR_IMPORTED, recipe_changes={})
     paper_size = _build_pretraining(unchanged_recipe, replace(context, table=at_paper_scale))[0].data.image_size

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Literal
 
+from harness.config.site_settings import home_folder
 from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -28,17 +29,26 @@ def folder_for_kind(kind: FileKind) -> Path:
     return (output_root() if kind == "imported" else project_root()) / "experiments" / kind
 
 
+def unnamed_encoders_folder() -> Path:
+    """Return the folder in the home that describes the encoders which were imported without `harness import --as`."""
+    return home_folder() / "encoders"
+
+
+def _folders_to_search(kind: FileKind) -> list[Path]:
+    return [folder_for_kind(kind), *([unnamed_encoders_folder()] if kind == "imported" else [])]
+
+
 def read_experiment_file(kind: FileKind, name: str, where: str | None = None) -> YamlDocument:
     """Read experiments/<kind>/<name>.yaml; if there is no such file, the error suggests an existing name.
 
     `where` is the file and line that contain the name, or None if the user typed the name.
     """
-    folder = folder_for_kind(kind)
-    path = folder / f"{name}.yaml"
-    if path.parent != folder or not path.is_file():  # reject names such as `../other`, which lead to another folder
-        problem = unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])
-        raise ConfigError(f"{where or display_path(folder)}: {problem}")
-    return read_yaml(path)
+    for folder in _folders_to_search(kind):
+        path = folder / f"{name}.yaml"
+        if path.parent == folder and path.is_file():  # reject names such as `../other`, which lead to another folder
+            return read_yaml(path)
+    problem = unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])
+    raise ConfigError(f"{where or display_path(folder_for_kind(kind))}: {problem}")
 
 
 def read_with_bases(kind: FileKind, name: str, where: str | None = None) -> tuple[YamlDocument, ...]:
@@ -63,4 +73,4 @@ def profile_names() -> list[str]:
 
 def experiment_file_names(kind: FileKind) -> list[str]:
     """Return the names of all files of one kind in experiments/, such as all recipes."""
-    return sorted(path.stem for path in folder_for_kind(kind).glob("*.yaml"))
+    return sorted({path.stem for folder in _folders_to_search(kind) for path in folder.glob("*.yaml")})

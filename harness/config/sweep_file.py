@@ -5,14 +5,13 @@ from __future__ import annotations
 import hashlib
 import itertools
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
 import yaml
 
-from harness.config.experiment_files import read_experiment_file
 from harness.config.method_file import read_method_source
 from harness.config.search_space import SearchConfig
 from harness.config.site_settings import experiments_folder
@@ -42,7 +41,8 @@ SWEEP_OPTIONS = {
     "labels": "--label",
     "caption": "--caption",
 }
-_NAME = re.compile(r"(?!table|figure)[A-Za-z0-9][A-Za-z0-9_.+-]{0,99}")
+MAX_NAME_LENGTH = 100
+_NAME = re.compile(rf"(?!table|figure)[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
 _STEM_LENGTH = 90  # a name is cut to this length before it gets an ending, so that the result is still a valid name
 _SECTION = re.compile(r"^(?:cells\[\d+\]\.)?(?:grid|set)\.")
 _RECIPE_OF_CELL = re.compile(r"cells\[\d+\]\.recipe")
@@ -56,7 +56,7 @@ class SweepFile:
 
     Attributes:
         recipe, evaluate: the names of files in experiments/recipes and experiments/evaluations.
-        encoders: names of imported encoders, which are evaluated instead of training a recipe.
+        encoders: encoders that are evaluated instead of training a recipe; a saved sweep has the names of imports.
         seeds: the number of seeds for each combination of values; they are counted from `first_seed`.
         data: a dataset that replaces the dataset of the recipe and of the evaluation.
         method: the Python file of a user's own method, relative to the file of the declaration.
@@ -108,13 +108,11 @@ class SweepDocument(YamlDocument):
 
     Attributes:
         from_command_line: whether error messages name an option instead of a line.
-        unimported: the descriptions of encoders that are only planned, and therefore not in experiments/imported.
         typed_keys: the keys that options have added to the file.
 
     """
 
     from_command_line: bool = False
-    unimported: Mapping[str, YamlDocument] = field(default_factory=dict)
     typed_keys: frozenset[str] = frozenset()
 
     def where(self, key: str) -> str:
@@ -164,12 +162,6 @@ def best_sweep_name(search: str) -> str:
     """Return the name of the sweep that tests the best combination of a search; it is never a sweep of the user."""
     name = f"{search[:_STEM_LENGTH]}-best"
     return next((sweep.sweep for sweep in numbered_sweeps(name) if sweep.best_of == search), unused_sweep_name(name))
-
-
-def read_imported_file(name: str, document: YamlDocument, where: str | None = None) -> YamlDocument:
-    """Read the description of an imported encoder that a table or sweep names in `document`, at the place `where`."""
-    unimported = document.unimported if isinstance(document, SweepDocument) else {}
-    return unimported.get(name) or read_experiment_file("imported", name, where)
 
 
 def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDocument]:

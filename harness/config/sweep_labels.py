@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.cells import UNTRAINED_CELL
+from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import CellReplicate
 from harness.config.sweep_file import SweepFile, is_method_file
 from harness.config.sweep_table import method_title, sweep_to_table, varied_settings
@@ -77,7 +78,7 @@ def read_row_values(
     rows: dict[str, dict[str, SettingLabel]] = {}
     for cell, source in sources.items():
         encoder = declared[cell].imported
-        method = sweep.labels.get(encoder, encoder) if encoder else methods[source]
+        method = sweep.labels.get(encoder, read_description(encoder).title) if encoder else methods[source]
         if cell in beside and source == main:
             method = f"{method} (baseline)"
         # a setting that names a file, such as `data.views`, is not among the settings of the runs

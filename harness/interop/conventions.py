@@ -5,14 +5,18 @@ These conventions cannot be seen from the weights of an encoder.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Literal
 
+import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.imported import ImportedEncoderSpec
 
 
 def use_same_padding(encoder: nn.Module) -> None:
@@ -61,6 +65,29 @@ def _square_side(value: Any) -> int:
     return int(value[0] if isinstance(value, tuple) else value)
 
 
+class Renormalisation(nn.Module):
+    """Converts images that are normalised by ImageNet's mean and deviation to another mean and deviation."""
+
+    scale: Tensor
+    shift: Tensor
+
+    def __init__(self, mean: Sequence[float], std: Sequence[float]) -> None:
+        super().__init__()
+        usual_mean, usual_std, own_mean, own_std = (
+            torch.tensor(values, device="cpu")[:, None, None] for values in (IMAGENET_MEAN, IMAGENET_STD, mean, std)
+        )
+        self.register_buffer("scale", usual_std / own_std, persistent=False)
+        self.register_buffer("shift", (usual_mean - own_mean) / own_std, persistent=False)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Return (x * ImageNet's std + ImageNet's mean - mean) / std."""
+        return x * self.scale.to(x) + self.shift.to(x)
+
+
+def _renormalise(conversion: Renormalisation, _conv: nn.Module, inputs: tuple[Tensor]) -> Tensor:
+    return conversion.forward(*inputs)
+
+
 Padding = Literal["torch", "same", "same_pool"]
 InputScale = Literal["normalised", "unit"]
 
@@ -74,20 +101,31 @@ class EncoderConventions:
             encoders of DeepMind's BYOL), or like SAME only in max-pools (SimCLR).
         inputs: `normalised` for images from which ImageNet's mean was subtracted and which were divided by its standard
             deviation, or `unit` for values from 0 to 1 (SimCLR).
+        mean, std: By which the encoder normalises values from 0 to 1, if not by ImageNet's.
 
     """
 
     padding: Padding = "torch"
     inputs: InputScale = "normalised"
+    mean: tuple[float, ...] | None = None
+    std: tuple[float, ...] | None = None
+
+    @classmethod
+    def of(cls, spec: ImportedEncoderSpec) -> EncoderConventions:
+        """Return the conventions of an imported encoder."""
+        return cls(spec.padding, spec.inputs, spec.mean, spec.std)
 
     def __str__(self) -> str:
-        return f"{self.padding} padding and {self.inputs} inputs"
+        own = f" (mean {self.mean}, std {self.std})" if self.mean else ""
+        return f"{self.padding} padding and {self.inputs} inputs{own}"
 
     def apply_to(self, encoder: ResNet) -> None:
         """Make `encoder` pad and scale normalised images by these conventions, without changing its weights."""
         if self.inputs == "unit":
             # undo the normalisation before padding, because encoders for values from 0 to 1 expect a black border
             encoder.conv1.register_forward_pre_hook(_undo_normalisation)
+        elif self.mean and self.std:
+            encoder.conv1.register_forward_pre_hook(partial(_renormalise, Renormalisation(self.mean, self.std)))
         if self.padding == "same":
             use_same_padding(encoder)
         elif self.padding == "same_pool":

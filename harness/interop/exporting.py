@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -30,18 +29,24 @@ _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
 
 
-def export_encoder(key: str, form: str, out: Path | None, runs: RunsFolder, say: Callable[[str], None]) -> int:
+def export_encoder(
+    key: str, form: str, out: Path | None, runs: RunsFolder, say: Callable[[str], None], image_size: int | None = None
+) -> int:
     """Write the encoder of the run `key` to a file that says how to use the encoder, and how it was trained.
 
     With `form` set to `torchvision` or `timm`, the file can be loaded into a model of the library with this name; only
     the weights of the model's classifier are missing. Such a file cannot contain texts, which are therefore written to
-    a JSON file beside it.
+    a JSON file beside it. `image_size` is that of an imported encoder, whose run does not know it.
     """
     metadata = encoder_metadata(runs, key)
+    metadata["image_size"] = metadata["image_size"] or image_size
     shown = f"{metadata['encoder']} of width {metadata['width']}, {metadata['norm']} norm, {_conventions(metadata)}"
     if form != "safetensors" and not library_has_model(metadata, form):
         raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
     tensors = load_encoder_tensors(runs, key)
+    if "library" in metadata:
+        shown = f"{metadata['encoder']} ({metadata['library']})"
+        tensors = {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
     if form == "safetensors":
         path = out or Path(f"{metadata['encoder']}-{key}.safetensors")
         write_safetensors(path, tensors, metadata)
@@ -96,9 +101,12 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     if not isinstance(spec, EncoderSpec):
         raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_key(spec)}")
     encoder, width, norm = spec.architecture
-    conventions = (
-        EncoderConventions(spec.padding, spec.inputs) if isinstance(spec, ImportedEncoderSpec) else TORCH_CONVENTIONS
-    )
+    conventions, built_by = TORCH_CONVENTIONS, {}
+    if isinstance(spec, ImportedEncoderSpec):
+        conventions = EncoderConventions.of(spec)
+        if not spec.has_feature_maps:
+            definition = (runs.run_folder(key) / spec.definition_file).read_text(encoding="utf-8")
+            built_by = {"library": spec.library, "definition": definition}
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {
         "key": key,
@@ -106,10 +114,12 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
         "encoder": encoder,
         "width": width,
         "norm": norm,
-        **asdict(conventions),
+        **built_by,
+        "padding": conventions.padding,
+        "inputs": conventions.inputs,
         "channels": "RGB",
-        "mean": IMAGENET_MEAN if normalised else (0.0, 0.0, 0.0),
-        "std": IMAGENET_STD if normalised else (1.0, 1.0, 1.0),
+        "mean": conventions.mean or (IMAGENET_MEAN if normalised else (0.0, 0.0, 0.0)),
+        "std": conventions.std or (IMAGENET_STD if normalised else (1.0, 1.0, 1.0)),
         "image_size": spec.data.image_size if isinstance(spec, PretrainSpec) else None,
         "spec": to_json_value(spec),
     }
@@ -117,6 +127,8 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
 
 def library_has_model(metadata: Mapping[str, Any], library: str) -> bool:
     """Return whether torchvision or timm has the model of an encoder, under the same name."""
+    if "library" in metadata:
+        return bool(metadata["library"] == library)
     same = (metadata["width"], metadata["norm"], _conventions(metadata)) == (1, "batch", TORCH_CONVENTIONS)
     return same and metadata["encoder"] in ENCODERS_BY_LIBRARY[library]
 

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
-from harness.models.norm import BatchNorm
+from harness.models.norm import BatchNorm, Norm
 from harness.models.resnet import ENCODERS, BasicBlock, Bottleneck, ResNet, build_convolution
 
 _SHAPE_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})")
@@ -86,10 +86,12 @@ def infer_shape(tensors: Mapping[str, Tensor]) -> ResNetShape:
     return ResNetShape("bottleneck" if "layer1.0.conv3.weight" in tensors else "basic", stem, tuple(stages))
 
 
-def build_imported_encoder(encoder: str, width: int, conventions: EncoderConventions = TORCH_CONVENTIONS) -> ResNet:
+def build_imported_encoder(
+    encoder: str, width: int, conventions: EncoderConventions = TORCH_CONVENTIONS, norm: Norm = "batch"
+) -> ResNet:
     """Build the network of an imported encoder, with initial weights."""
     unnamed = _SHAPE_TEXT.fullmatch(encoder)
-    net = ResNet(encoder, width) if unnamed is None else _build_from_text(unnamed)
+    net = ResNet(encoder, width, norm) if unnamed is None else _build_from_text(unnamed)
     conventions.apply_to(net)
     return net
 

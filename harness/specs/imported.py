@@ -23,6 +23,7 @@ class ImportedEncoderSpec(EncoderSpec):
         definition_sha256: the hash of the file from which the library builds the network: a configuration, or the
             Python file. The folder of the run has a copy.
         mean, std: by which the encoder normalises red, green and blue from 0 to 1; None if `inputs` says so.
+        features: the length of the vectors of a network that another library builds.
         norm: the normalisation layers of a ResNet that this project builds.
 
     """
@@ -37,6 +38,7 @@ class ImportedEncoderSpec(EncoderSpec):
     definition_sha256: str = neutral("")
     mean: tuple[float, ...] | None = neutral(None)
     std: tuple[float, ...] | None = neutral(None)
+    features: int = neutral(0)
     norm: NormType = neutral("batch")
 
     is_imported: ClassVar[bool] = True
@@ -49,6 +51,11 @@ class ImportedEncoderSpec(EncoderSpec):
     def has_feature_maps(self) -> bool:
         """Return whether the encoder is one of our ResNets, whose stages the dense tasks need."""
         return self.library == "harness"
+
+    @property
+    def definition_file(self) -> str:
+        """Return the name that the file from which a library builds the network has in the folder of the run."""
+        return "network.py" if self.library == "python" else "network.json"
 
     def with_seed(self, seed: int) -> Self:
         return self

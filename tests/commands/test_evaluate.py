@@ -11,7 +11,7 @@ import pandas as pd
 import pytest
 
 from harness.cli import main
-from harness.commands import import_
+from harness.commands import encoders
 from harness.config.expand import expand_table
 from harness.config.sweep_file import sweep_folder
 from harness.execution.context import RunContext
@@ -57,7 +57,7 @@ def test_released_encoders_stand_beside_their_published_results(
     Another file, or other settings of the evaluation, must not be compared with the paper's number.
     """
     monkeypatch.setattr(
-        import_, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments)
+        encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments)
     )  # saves seconds
     monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)  # 224 px would take minutes
     names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
@@ -87,7 +87,7 @@ def test_released_encoders_stand_beside_their_published_results(
 
 def test_an_imported_encoder_beside_a_recipe(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the file of a sweep can compare both, and that each row has its own name."""
-    monkeypatch.setattr(import_, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
     assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", "tiny"]) == 0
     sweep_folder("both").mkdir(parents=True)
     declared = "sweep: both\nrecipe: byol_r50_300ep\nencoders: [tiny]\nbeside: [simclr_r50_300ep]\n"

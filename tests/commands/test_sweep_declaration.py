@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.commands import import_
+from harness.commands import encoders
 from harness.config.expand import expand_table
 from harness.config.sweep_file import sweep_file_path, sweep_folder, sweep_names
 from tests.support import GOLDEN_FOLDER
@@ -62,7 +62,7 @@ def test_a_plan_writes_nothing(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """Check that --plan lists runs, and leaves every file and folder of the checkout and the home as it was."""
-    monkeypatch.setattr(import_, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
     if saved:
         declare(saved)
     before = read_tree(own_checkout)

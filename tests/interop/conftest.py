@@ -32,7 +32,7 @@ def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
 
     def run(file: Path, name: str = "theirs") -> tuple[str, list[str]]:
         said: list[str] = []
-        assert import_encoder(file, name, here.runs, "unknown", said.append) == 0
+        assert import_encoder(file, name, here.runs, "unknown", said.append) == name
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
         del described["source"], described["pretraining_size"]
         return run_key(from_dict(ImportedEncoderSpec, {"kind": "imported", **described})), said

@@ -7,10 +7,11 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar, Self
 
 from harness.config.cells import UNTRAINED_CELL
+from harness.config.encoder_descriptions import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable, describe_training
 from harness.config.search_space import RUNG_FRACTIONS, SearchConfig
-from harness.config.sweep_file import SweepFile, best_sweep_name, read_imported_file
+from harness.config.sweep_file import SweepFile, best_sweep_name
 from harness.config.sweep_labels import (
     METHOD_COLUMN,
     describe_values,
@@ -153,7 +154,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
     untrained = (UNTRAINED_CELL,) if UNTRAINED_CELL in expansion.cells else ()
     rows += [{"cell": cell, next(iter(titles)): names[cell]} for cell in untrained]
     shown = tuple(metric for metric in ((held_out,) if sweep.search else (held_out, tested)) if metric in METRICS)
-    paper, source = _published_numbers(sweep, document, tested)
+    paper, source = _published_numbers(sweep, tested)
     return SweepLayout(
         table=expansion.table,
         caption=_write_caption(sweep, expansion, evaluation_name),
@@ -193,15 +194,13 @@ def _title_rungs(search: SearchConfig | None) -> dict[str, str]:
     return {f"rung{number}": f"{accuracy} at {100 * fraction:.0f} %" for number, fraction in parts}
 
 
-def _published_numbers(
-    sweep: SweepFile, document: YamlDocument, metric: str
-) -> tuple[dict[str, dict[str, PaperNumber]], str]:
+def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[str, PaperNumber]], str]:
     """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
     if sweep.values != "paper" or sweep.data or sweep.set or varied_settings(sweep):
         return {}, ""
     paper, sources = {}, []
     for encoder in sweep.encoders:
-        file = read_imported_file(encoder, document).data.get("source", {}).get("file")
+        file = read_description(encoder).source.get("file")
         if (
             file in RELEASED_ENCODER_CELLS
             and read_table_file(RELEASED_ENCODER_CELLS[file][0])[0].evaluate == sweep.evaluate

@@ -1,0 +1,90 @@
+"""Write and read the descriptions of imported encoders, through which tables and sweeps use them.
+
+An encoder that the user has named is described in experiments/imported. All others are described in the home, under a
+name that ends in a hash of their content, so that two different encoders never have the same name.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from harness.config.experiment_files import folder_for_kind, read_experiment_file, unnamed_encoders_folder
+from harness.config.yaml_document import document_to_dataclass, read_yaml
+from harness.core.atomic_write import write_user_file
+from harness.core.errors import ConfigError
+from harness.core.redaction import escape_controls
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.run_key import run_key, to_json_value
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
+FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|index|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
+
+
+@dataclass(frozen=True)
+class EncoderDescription:
+    """An imported encoder.
+
+    Attributes:
+        image_size: the side in pixels of the images that it was made for; None in files of earlier versions.
+        source: facts about its files: `file`, `origin`, `sha256`, and the `word` by which the user named them.
+        title: what tables call it.
+
+    """
+
+    spec: ImportedEncoderSpec
+    image_size: int | None
+    source: Mapping[str, str]
+    title: str
+
+
+def read_description(name: str, where: str | None = None) -> EncoderDescription:
+    """Read the description of an imported encoder; `where` is the place that names it."""
+    document = read_experiment_file("imported", name, where)
+    settings = {"kind": "imported", **document.data}
+    size, source = settings.pop("pretraining_size", None), settings.pop("source", {})
+    if not isinstance(size, int | None):
+        raise document.error("pretraining_size", f"must be a number of pixels, not {size!r}")
+    if not isinstance(source, dict):
+        raise document.error("source", "must be a mapping, such as {file: resnet50.pth}")
+    spec = document_to_dataclass(ImportedEncoderSpec, type(document)(document.path, settings, document.lines))
+    title = source.get("word", name) if document.path.parent == unnamed_encoders_folder() else name
+    return EncoderDescription(spec, size, source, escape_controls(title).replace("\n", " "))
+
+
+def check_name(name: str) -> None:
+    """Raise ConfigError if a name cannot be that of a file, or a part of a cell's id."""
+    if not _NAME.fullmatch(name):
+        raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
+
+
+def check_name_is_free(name: str, spec: ImportedEncoderSpec) -> None:
+    """Raise ConfigError if a name is invalid, or is that of another encoder."""
+    check_name(name)
+    path = folder_for_kind("imported") / f"{name}.yaml"
+    if path.exists() and read_description(name).spec != spec:
+        raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
+
+
+def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: int, source: Mapping[str, str]) -> Path:
+    """Describe an encoder under the user's name, or else under a name that follows from its content."""
+    if name is None:
+        stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", FILE_ENDINGS.sub("", Path(source["word"]).name)).strip("_.+-")
+        content = hashlib.sha256(f"{run_key(spec)} {image_size}".encode()).hexdigest()[:8]
+        path = unnamed_encoders_folder() / f"{stem[:40] or 'encoder'}-{content}.yaml"
+    else:
+        path = folder_for_kind("imported") / f"{name}.yaml"
+    settings = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
+    described = settings | {"pretraining_size": image_size, "source": dict(source)}
+    heading = (
+        f"# An imported encoder: run {run_key(spec)}. If it is missing, import the source again with `harness import`."
+    )
+    if not path.exists() or read_yaml(path).data != described:
+        text = f"{heading}\n{yaml.safe_dump(described, sort_keys=False)}"
+        write_user_file(path, text.encode(), "work in a folder, and with a HARNESS_HOME, that you can write to")
+    return path

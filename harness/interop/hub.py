@@ -1,0 +1,65 @@
+"""Fetch the configuration and the weights of a model from Hugging Face's hub; its code is never fetched."""
+
+from __future__ import annotations
+
+import difflib
+import importlib
+import logging
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+from harness.core.errors import ConfigError, first_line
+from harness.core.redaction import mask_secrets
+from harness.interop.model_folders import (
+    CONFIG_FILE,
+    PREPROCESSOR_FILE,
+    WEIGHTS_FILES,
+    find_library,
+    list_weights_files,
+)
+
+HUB_NAME = re.compile(r"[A-Za-z0-9][\w.-]*/\w[\w.-]*", re.ASCII)
+
+
+def fetch_model(name: str, folder: Path, say: Callable[[str], None]) -> None:
+    """Fetch the model `name` into `folder`; the weights are fetched only if its configuration is that of an encoder."""
+    if not _fetch_file(name, CONFIG_FILE, folder):
+        raise ConfigError(f"{name} has no {CONFIG_FILE} on the hub", "download its checkpoint, and name that file")
+    if find_library(folder, name) == "transformers":
+        _fetch_file(name, PREPROCESSOR_FILE, folder)
+    say(f"fetching {name} from the hub, which is needed only once")
+    any(_fetch_file(name, file, folder) for file in WEIGHTS_FILES)
+    for part in list_weights_files(folder, name):
+        if not part.exists():
+            _fetch_file(name, part.name, folder)
+
+
+def list_timm_names() -> list[str]:
+    """Return the names on the hub of all weights that the installed timm knows."""
+    return [f"timm/{name}" for name in importlib.import_module("timm").list_pretrained()]
+
+
+def _fetch_file(name: str, file: str, folder: Path) -> bool:
+    """Fetch one file of a model, and return whether the model has this file."""
+    hub, errors = importlib.import_module("huggingface_hub"), importlib.import_module("huggingface_hub.errors")
+    logging.getLogger("huggingface_hub").setLevel(logging.ERROR)  # it would report every further attempt
+    try:
+        hub.hf_hub_download(name, file, local_dir=folder)
+    except errors.RemoteEntryNotFoundError:
+        return False
+    except errors.GatedRepoError:
+        remedy = f"accept its terms at https://huggingface.co/{name}, and log in with `hf auth login`"
+        raise ConfigError(f"{name} is a gated model", remedy) from None
+    except Exception as error:  # the errors of the hub, of its HTTP client and of the disk have no common base
+        answers = (getattr(cause, "response", None) for cause in (error, error.__cause__))
+        refused = any(getattr(answer, "status_code", None) in (401, 403, 404) for answer in answers)
+        if refused or isinstance(error, errors.HFValidationError):
+            near = difflib.get_close_matches(name, list_timm_names()) if name.startswith("timm/") else []
+            others = ", ".join(other for other in near if other != name)
+            remedy = f"did you mean {others}?" if others else "check the name, or log in with `hf auth login`"
+            raise ConfigError(f"{name} is no file here, and no model that the hub gives you", remedy) from None
+        reason = mask_secrets(first_line(error.__cause__ if isinstance(error.__cause__, Exception) else error))[:200]
+        remedy = "check the network, or download the model elsewhere and name its folder"
+        raise ConfigError(f"{name} cannot be fetched from the hub ({reason})", remedy) from None
+    return True

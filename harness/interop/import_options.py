@@ -1,0 +1,42 @@
+"""What a user can tell `harness import` about an encoder, and the hash of the files that it reads."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness.core.errors import ConfigError
+
+
+@dataclass(frozen=True, kw_only=True)
+class ImportOptions:
+    """Facts about an encoder that replace what its files say.
+
+    Attributes:
+        architecture: the model of timm to which the tensors of a file belong.
+        image_size: the side in pixels of the images that the encoder was made for.
+        mean, std: by which it normalises red, green and blue from 0 to 1.
+
+    """
+
+    architecture: str | None = None
+    image_size: int | None = None
+    mean: tuple[float, ...] | None = None
+    std: tuple[float, ...] | None = None
+
+
+NO_OPTIONS = ImportOptions()
+
+
+def files_sha256(files: Iterable[Path]) -> str:
+    """Return a single SHA-256 hash of the contents of all files."""
+    digest = hashlib.sha256()
+    for file in files:
+        try:
+            with file.open("rb") as opened:
+                hashlib.file_digest(opened, lambda: digest)
+        except OSError as error:
+            raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
+    return digest.hexdigest()

@@ -1,0 +1,199 @@
+"""Load a model of timm, of transformers or of a Python file with its weights, and find out what images it expects."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.interop.library_encoders import (
+    build_python_network,
+    build_timm_network,
+    errors_of_network,
+    execute_python_file,
+    find_transformers_class,
+)
+from harness.interop.model_folders import (
+    CONFIG_FILE,
+    PREPROCESSOR_FILE,
+    find_library,
+    list_weights_files,
+    not_for_images,
+    read_json_object,
+)
+from harness.interop.torch_files import read_safetensors, read_state_dict
+from harness.specs.imported import Library
+
+# arguments with which timm would read or fetch other files
+_TIMM_LOADING = re.compile(r"pretrained.*|checkpoint_path|cache_dir")
+# Settings of transformers that do not change the features. An "implementation" may even name code on the hub.
+_NO_PART_OF_NETWORK = re.compile(
+    r"_.*|.*implementation.*|architectures|id2label|label2id|(torch_)?dtype|transformers_.*|return_dict|output_.*s"
+)
+_TO_TORCHVISION: tuple[tuple[str, Any], ...] = (
+    (r"^embedder\.embedder\.convolution", "conv1"),
+    (r"^embedder\.embedder\.normalization", "bn1"),
+    (r"^encoder\.stages\.(\d+)\.layers", lambda found: f"layer{int(found[1]) + 1}"),
+    (r"layer\.(\d)\.convolution", lambda found: f"conv{int(found[1]) + 1}"),
+    (r"layer\.(\d)\.normalization", lambda found: f"bn{int(found[1]) + 1}"),
+    (r"shortcut\.convolution", "downsample.0"),
+    (r"shortcut\.normalization", "downsample.1"),
+)
+
+
+@dataclass(frozen=True)
+class LibraryModel:
+    """A network of another library with its weights.
+
+    Attributes:
+        definition: what `build_library_encoder` needs to build the network again.
+        image_size, mean, std: what the model says about its images, unchecked; None if it says nothing.
+
+    """
+
+    library: Library
+    architecture: str
+    network: nn.Module
+    definition: bytes
+    image_size: Any = None
+    mean: Any = None
+    std: Any = None
+
+
+def load_model_folder(folder: Path, word: str) -> LibraryModel:
+    """Load the model that timm or transformers has saved in a folder; messages call it `word`."""
+    library, config = find_library(folder, word), read_json_object(folder / CONFIG_FILE, word)
+    tensors: dict[str, Tensor] = {}
+    for file in list_weights_files(folder, word):
+        if not file.is_file():
+            raise ConfigError(f"{word} lacks {file.name}, a part of its weights", "fetch it again")
+        tensors |= read_safetensors(file)[0] if file.suffix == ".safetensors" else read_state_dict(file)
+    if library == "timm":
+        return load_timm_model(config, tensors, word)
+    has_preprocessor = (folder / PREPROCESSOR_FILE).is_file()
+    prepared = read_json_object(folder / PREPROCESSOR_FILE, word) if has_preprocessor else {}
+    with errors_of_network(word):
+        return _load_transformers_model(config, prepared, tensors, word)
+
+
+def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], word: str) -> LibraryModel:
+    """Load tensors into the model that `config` describes, as timm's config.json does: `architecture`, `model_args`."""
+    timm, architecture = importlib.import_module("timm"), str(config["architecture"])
+    if architecture not in timm.list_models():
+        raise ConfigError(
+            f"{word}: {unknown_name_message(architecture, ['those of timm'], 'architecture', timm.list_models())}"
+        )
+    with errors_of_network(word):
+        prepared, arguments = config.get("pretrained_cfg", config), dict(config.get("model_args") or {})
+        if loading := next(filter(_TIMM_LOADING.fullmatch, arguments), None):
+            raise ConfigError(f"{word}: its model_args set {loading}, which would read another file; refused")
+        size = prepared.get("input_size", [None])[-1]
+        if prepared.get("fixed_input_size") and size:
+            arguments.setdefault("img_size", size)
+        settings = {"architecture": architecture, "arguments": arguments}
+        with torch.device("meta"):
+            if hasattr(build_timm_network(settings), "dynamic_img_size"):  # position embeddings follow the images
+                arguments |= {"dynamic_img_size": True, "dynamic_img_pad": True}
+        network: Any = build_timm_network(settings)
+        wanted = network.state_dict().keys()
+        rename = getattr(inspect.getmodule(timm.models.model_entrypoint(architecture)), "checkpoint_filter_fn", None)
+        if rename is not None and not wanted <= tensors.keys():  # the file has the names of an older version
+            tensors = rename(dict(tensors), network)
+        classifier = network.pretrained_cfg.get("classifier") or ()
+        heads = tuple(f"{name}." for name in ([classifier] if isinstance(classifier, str) else classifier))
+        for name, tensor in network.state_dict().items():
+            if name in tensors and tensors[name].shape != tensor.shape:
+                shapes = f"{list(tensors[name].shape)}, and {architecture} needs {list(tensor.shape)}"
+                raise ConfigError(f"{word}: {name} has the shape {shapes}")
+        missing, unused = network.load_state_dict(tensors, strict=False)
+    _check_complete(word, architecture, missing)
+    if unused := [name for name in unused if not name.startswith(heads) and not _is_recomputed(name, network)]:
+        raise ConfigError(f"{word} has the tensor {unused[0]}, for which {architecture} has no place")
+    definition = json.dumps(settings, sort_keys=True).encode()
+    return LibraryModel("timm", architecture, network, definition, size, prepared.get("mean"), prepared.get("std"))
+
+
+def _is_recomputed(name: str, network: nn.Module) -> bool:
+    """Return whether a saved tensor is a buffer that the network computes itself, such as an index of positions."""
+    return name in dict(network.named_buffers())
+
+
+def _load_transformers_model(
+    config: Mapping[str, Any], prepared: Mapping[str, Any], tensors: dict[str, Tensor], word: str
+) -> LibraryModel:
+    transformers, model_type = importlib.import_module("transformers"), str(config["model_type"])
+    transformers.logging.set_verbosity_error()  # it would list the tensors of the head, which are left out on purpose
+    transformers.logging.disable_progress_bar()
+    if model_type not in transformers.CONFIG_MAPPING:
+        raise ConfigError(f"{word} is a {model_type} model, which transformers does not know", "update transformers")
+    settings = _network_settings(config) | ({"mask_ratio": 0.0} if model_type == "vit_mae" else {})
+    model_class, built_config = find_transformers_class(settings)
+    if model_class.main_input_name != "pixel_values":
+        raise not_for_images(word, model_type)
+    with torch.device("meta"):
+        pooler = getattr(model_class(built_config), "pooler", None)
+    # the dense layer that ViT puts behind its class token is not trained, or is missing, in most checkpoints
+    arguments = {"add_pooling_layer": False} if hasattr(pooler, "dense") else {}
+    network, loading = model_class.from_pretrained(
+        None, config=built_config, state_dict=tensors, dtype=torch.float32, output_loading_info=True, **arguments
+    )
+    _check_complete(word, model_type, sorted(loading["missing_keys"]))
+    cropped = prepared.get("do_center_crop", True) and prepared.get("crop_size")
+    size = cropped or prepared.get("size") or getattr(built_config, "image_size", None)
+    if isinstance(size, dict):
+        size = size.get("height") or size.get("shortest_edge")
+    mean, std = prepared.get("image_mean"), prepared.get("image_std")
+    if prepared.get("do_normalize") is False:
+        mean, std = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
+    definition = json.dumps({"config": settings, "arguments": arguments}, sort_keys=True).encode()
+    return LibraryModel("transformers", model_type, network, definition, size, mean, std)
+
+
+def _network_settings(config: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those settings of a configuration of transformers on which the features depend."""
+    return {
+        name: _network_settings(value) if isinstance(value, dict) else value
+        for name, value in config.items()
+        if not _NO_PART_OF_NETWORK.fullmatch(name) or name == "output_channels"
+    }
+
+
+def _check_complete(word: str, architecture: str, missing: list[str]) -> None:
+    if missing := [name for name in missing if not name.endswith("num_batches_tracked")]:
+        problem = f"{word} lacks {len(missing)} of the tensors of {architecture}, such as {missing[0]}"
+        raise ConfigError(problem, "they would be random, so get the complete weights")
+
+
+def load_python_model(path: Path) -> LibraryModel:
+    """Execute a user's file, whose `build_encoder()` returns a network, which `load_weights(network)` may fill."""
+    source = path.read_bytes()
+    with torch.random.fork_rng(devices=[]):
+        torch.default_generator.manual_seed(0)  # a file that loads no weights then always gives the same encoder
+        module = execute_python_file(source, path)
+        network = build_python_network(module, path)
+        if hasattr(module, "load_weights"):
+            with errors_of_network(path):
+                module.load_weights(network)
+    size, mean, std = (getattr(module, name, None) for name in ("IMAGE_SIZE", "MEAN", "STD"))
+    return LibraryModel("python", type(network).__name__, network, source, size, mean, std)
+
+
+def with_torchvision_names(tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    """Rename the tensors of the ResNet of transformers; all other names stay as they are."""
+    renamed = {}
+    for name, tensor in tensors.items():
+        new_name = name
+        for pattern, replacement in _TO_TORCHVISION:
+            new_name = re.sub(pattern, replacement, new_name)
+        renamed[new_name] = tensor
+    return renamed

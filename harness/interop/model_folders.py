@@ -1,0 +1,87 @@
+"""Read and check the folder of a model of timm or transformers, without importing these libraries or torch."""
+
+from __future__ import annotations
+
+import json
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, Literal
+
+from harness.core.bounded_read import TooLargeError, read_bounded
+from harness.core.errors import ConfigError, first_line
+
+CONFIG_FILE, PREPROCESSOR_FILE = "config.json", "preprocessor_config.json"
+# in the order of preference; an index lists the files over which the weights of a large model are spread
+WEIGHTS_FILES = (
+    "model.safetensors",
+    "model.safetensors.index.json",
+    "pytorch_model.bin",
+    "pytorch_model.bin.index.json",
+)
+MAX_JSON_BYTES = 20_000_000  # a configuration may name the 21,843 classes of ImageNet-21k
+
+
+def is_model_folder(path: Path) -> bool:
+    """Return whether a path is a folder in which timm or transformers has saved a model."""
+    return (path / CONFIG_FILE).is_file()
+
+
+def read_json_object(path: Path, word: str) -> dict[str, Any]:
+    """Return the content of a JSON file of the model that the user has called `word`."""
+    try:
+        content = json.loads(read_bounded(path, MAX_JSON_BYTES))
+    except (OSError, RecursionError, TooLargeError, ValueError) as error:
+        raise ConfigError(f"{word}: its {path.name} cannot be read ({first_line(error)})", "fetch it again") from None
+    if not isinstance(content, dict):
+        raise ConfigError(f"{word}: its {path.name} holds no settings", "fetch it again")
+    return content
+
+
+def find_library(folder: Path, word: str) -> Literal["timm", "transformers"]:
+    """Return the library of a model; raise ConfigError if its configuration shows that it cannot be an encoder."""
+    config = read_json_object(folder / CONFIG_FILE, word)
+    own_file = "build it in a Python file of your own, and name that file"
+    if "auto_map" in config:
+        raise ConfigError(f"{word} needs code from its repository, which is never executed", f"to trust it, {own_file}")
+    if "architecture" in config:
+        return "timm"
+    if "model_type" not in config:
+        raise ConfigError(f"{word}: its {CONFIG_FILE} is neither timm's nor that of transformers", own_file)
+    if "vocab_size" in config and not {"vision_config", "image_size", "num_channels"} & config.keys():
+        raise not_for_images(word, config["model_type"])
+    # such models would fetch further models, or kernels
+    if config.get("is_encoder_decoder") or any("backbone" in name or "quantization" in name for name in config):
+        raise ConfigError(f"{word} is a {config['model_type']} model, and no plain encoder of images", own_file)
+    require_transformers(word)
+    return "transformers"
+
+
+def not_for_images(word: str, model_type: object) -> ConfigError:
+    """Return the error for a model of text or sound."""
+    problem = f"{word} is a {model_type} model, which takes no images"
+    return ConfigError(problem, "name a vision model, such as facebook/dinov2-small")
+
+
+def require_transformers(word: str) -> None:
+    """Raise ConfigError if transformers, which is optional, is not installed."""
+    if find_spec("transformers") is None:
+        raise ConfigError(f"{word} needs the package transformers", "install it with `pip install transformers`")
+
+
+def list_weights_files(folder: Path, word: str) -> list[Path]:
+    """Return the files that hold the weights of a model."""
+    first = next((folder / name for name in WEIGHTS_FILES if (folder / name).is_file()), None)
+    if first is None:
+        raise ConfigError(f"{word} has no weights", f"it needs {WEIGHTS_FILES[0]} or {WEIGHTS_FILES[2]}")
+    if first.suffix != ".json":
+        return [first]
+    parts = read_json_object(first, word).get("weight_map")
+    if not isinstance(parts, dict) or not all(isinstance(name, str) and "/" not in name for name in parts.values()):
+        raise ConfigError(f"{word}: its {first.name} must name files in the same folder", "fetch it again")
+    return [folder / name for name in sorted(set(parts.values()))]
+
+
+def list_model_files(folder: Path, word: str) -> list[Path]:
+    """Return all files of a model's folder on which its encoder depends."""
+    settings = [folder / name for name in (CONFIG_FILE, PREPROCESSOR_FILE) if (folder / name).is_file()]
+    return [*settings, *list_weights_files(folder, word)]
