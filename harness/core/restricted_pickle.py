@@ -1,19 +1,21 @@
 """Read a pickle from an untrusted source as data, without importing the classes and functions that it names.
 
 For each class or function that a pickle may name, the argument `admitted` contains a replacement; a pickle that names
-any other is refused. Arrays keep their raw bytes until their numbers are requested. The number of pickle operations and
-the memory are limited. A subclass of `pickle.Unpickler` whose `find_class` accepts few names would be shorter, but it
-would limit neither time nor memory. A file of seven bytes makes `pickle.Unpickler` allocate 34 GB, and a file of 327
-bytes makes it compute a hash for ever. `tests/security/test_foreign_pickles.py` contains pickles that attack their
-reader.
+any other is refused by `read_pickle`, while `skim_pickle` skips the object. Arrays keep their raw bytes until their
+numbers are requested. The number of pickle operations and the memory are limited. A subclass of `pickle.Unpickler`
+whose `find_class` accepts few names would be shorter, but it would limit neither time nor memory. A file of seven bytes
+makes `pickle.Unpickler` allocate 34 GB, and a file of 327 bytes makes it compute a hash for ever.
+`tests/security/test_foreign_pickles.py` contains pickles that attack their reader.
 """
 
 from __future__ import annotations
 
+import io
 import mmap
 import pickletools
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -27,8 +29,14 @@ MAX_TUPLE_FIELDS = 16  # largest allowed number of fields in a named tuple
 _PUSHED = re.compile(r"(BIN)?INT[12]?|LONG[14]?|(BIN)?FLOAT|(SHORT_)?(BIN)?(STRING|BYTES|UNICODE)8?")
 _CONSTANTS = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
 _EMPTY: dict[str, Callable[[], Any]] = {"EMPTY_LIST": list, "EMPTY_TUPLE": tuple, "EMPTY_DICT": dict}
-# the allowed types of dictionary keys; hashing a deeply nested key would overflow Python's stack
-_KEYS = (str, bytes, int)
+_MAX_NAME_LENGTH = 1000  # of a key or a class; a pickle could have a long name compared or copied in every step
+# Names by which a pickle would run programs or code. Safety does not rest on this list, because no name is ever
+# imported; but a person should learn that a file is an attack before opening it with another program.
+_HOSTILE = re.compile(
+    r"(.*\.)?(os|posix|nt|subprocess|sys|socket|shutil|runpy|pty|importlib|ctypes|webbrowser|_?pickle|marshal)\..*"
+    r"|(builtins|__builtin__)\.(eval|exec|execfile|compile|open|__import__|breakpoint)|torch\.(serialization\.)?load"
+    r"|commands\.\w+"  # the name of subprocess in pickles of protocol 2, which torch writes
+)
 _BROKEN = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, MemoryError)
 
 
@@ -60,6 +68,13 @@ class Substitute:
     """Replaces a class or function that a pickle names; the reader calls `make(budget, ...)` instead."""
 
     make: Callable[..., Any]
+
+
+@dataclass(frozen=True)
+class Skipped:
+    """Stands for a class or function that is not admitted, and for every object that it would have built."""
+
+    name: str
 
 
 class LazyArray:
@@ -117,9 +132,33 @@ def read_pickle(path: Path, admitted: Mapping[str, Substitute]) -> Any:
 
     Raises PickleError if the pickle contains anything else.
     """
+    with _report_damage(), path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        return _Reader(admitted, ByteBudget(2 * len(content))).read(content)
+
+
+def skim_pickle(
+    content: mmap.mmap | io.BytesIO, admitted: Mapping[str, object], budget: ByteBudget, look_up: Callable[[Any], Any]
+) -> Any:
+    """Read the next pickle of `content`, and put `Skipped` in place of every object that is not plain or admitted.
+
+    Entries of dictionaries whose keys are neither text nor numbers are left out. Raises ForbiddenPickleError if the
+    pickle names a function that runs programs or code, and PickleError if it is damaged.
+
+    Args:
+        content: The bytes, from its current position; afterwards, the position is the end of the pickle.
+        admitted: For each name, a `Substitute`, or a plain value that stands for it.
+        budget: The memory that substitutes may use.
+        look_up: Returns the object for a persistent id, by which a pickle refers to data outside of itself.
+
+    """
+    with _report_damage():
+        return _SkimmingReader(admitted, budget, look_up).read(content)
+
+
+@contextmanager
+def _report_damage() -> Iterator[None]:
     try:
-        with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            return _Reader(admitted, ByteBudget(2 * len(content))).read(content)
+        yield
     except PickleError:
         raise
     except _BROKEN as error:
@@ -132,14 +171,14 @@ class _Reader:
     `_marks` holds the stacks of the outer objects while a nested object is built.
     """
 
-    def __init__(self, admitted: Mapping[str, Substitute], budget: ByteBudget) -> None:
+    def __init__(self, admitted: Mapping[str, object], budget: ByteBudget) -> None:
         self._admitted = admitted
         self._budget = budget
         self._stack: list[Any] = []
         self._marks: list[list[Any]] = []
         self._memo: dict[int, Any] = {}
 
-    def read(self, content: mmap.mmap) -> Any:
+    def read(self, content: mmap.mmap | io.BytesIO) -> Any:
         steps = pickletools.genops(content)  # type: ignore[arg-type]  # mmap has the methods that genops calls
         for step, (opcode, argument, _) in enumerate(steps):
             if step > MAX_OPERATIONS:
@@ -160,6 +199,8 @@ class _Reader:
             self._marks.append(self._stack)
             self._stack = []
         elif name.endswith("PUT") or name == "MEMOIZE":
+            if not (argument is None or _is_key(argument)):
+                raise PickleError("has an index that is too large")
             self._memo[len(self._memo) if argument is None else argument] = self._stack[-1]
         elif name.endswith("GET"):
             self._stack.append(self._memo[argument])
@@ -171,7 +212,7 @@ class _Reader:
         match name:
             case "LIST" | "TUPLE" | "DICT":
                 items = self._to_mark()
-                self._stack.append(items if name == "LIST" else tuple(items) if name == "TUPLE" else _dictionary(items))
+                self._stack.append(self._pairs(items) if name == "DICT" else items if name == "LIST" else tuple(items))
             case "TUPLE1" | "TUPLE2" | "TUPLE3":
                 self._stack.append(tuple(self._popped(int(name[-1]))))
             case "APPEND" | "APPENDS":
@@ -179,13 +220,15 @@ class _Reader:
                 self._last(list).extend(items)
             case "SETITEM" | "SETITEMS":
                 items = self._popped(2) if name == "SETITEM" else self._to_mark()
-                self._last(dict).update(_dictionary(items))
+                self._last(dict).update(self._pairs(items))
             case "GLOBAL":
                 self._stack.append(self._named(argument.replace(" ", ".")))
             case "STACK_GLOBAL":
                 self._stack.append(self._named(".".join(self._popped(2))))
             case "REDUCE" | "NEWOBJ":
                 arguments = self._popped(1)[0]
+                if len(arguments) > MAX_TUPLE_FIELDS:  # a long tuple could be copied in every step
+                    raise PickleError(f"calls a function with {len(arguments)} arguments")
                 substitute = self._last(Substitute)
                 self._stack[-1] = substitute.make(self._budget, *arguments)
             case "BUILD":
@@ -202,7 +245,7 @@ class _Reader:
         else:
             raise ForbiddenPickleError(f"sets the state of {type(instance).__name__}")
 
-    def _named(self, name: str) -> Substitute:
+    def _named(self, name: str) -> object:
         if name not in self._admitted:
             raise ForbiddenPickleError(f"asks for {name}")
         return self._admitted[name]
@@ -223,12 +266,67 @@ class _Reader:
         items, self._stack = self._stack, self._marks.pop()
         return items
 
+    def _pairs(self, items: list[Any]) -> dict[Any, Any]:
+        return build_dictionary(items[::2], items[1::2])
 
-def _dictionary(items: list[Any]) -> dict[Any, Any]:
-    names, values = items[::2], items[1::2]
-    if not all(isinstance(name, _KEYS) for name in names):
+
+class _SkimmingReader(_Reader):
+    """Executes the instructions for plain and admitted objects, and discards those for all other objects."""
+
+    def __init__(self, admitted: Mapping[str, object], budget: ByteBudget, look_up: Callable[[Any], Any]) -> None:
+        super().__init__(admitted, budget)
+        self._look_up = look_up
+
+    def _combine(self, name: str, argument: Any) -> None:
+        match name:
+            case "BINPERSID":
+                self._stack[-1] = self._look_up(self._stack[-1])
+            case "EMPTY_SET" | "BYTEARRAY8":
+                self._stack.append(Skipped("set" if name == "EMPTY_SET" else "bytearray"))
+            case "FROZENSET":
+                self._to_mark()
+                self._stack.append(Skipped("frozenset"))
+            case "ADDITEMS" | "POP_MARK":
+                self._to_mark()
+            case "POP" | "BUILD":  # no admitted object has a state that matters
+                self._popped(1)
+            case "REDUCE" | "NEWOBJ" | "APPEND" if isinstance(self._stack[-2], Skipped):
+                self._popped(1)
+            case "NEWOBJ_EX" | "SETITEM" if isinstance(self._stack[-3], Skipped):
+                self._popped(2)
+            case "APPENDS" | "SETITEMS" if isinstance(self._marks[-1][-1], Skipped):
+                self._to_mark()
+            case _:
+                super()._combine(name, argument)
+
+    def _named(self, name: str) -> object:
+        if len(name) > _MAX_NAME_LENGTH:
+            raise PickleError("has a name that is too long")
+        if name in self._admitted:
+            return self._admitted[name]
+        if _HOSTILE.fullmatch(name):
+            raise ForbiddenPickleError(f"asks for {name}")
+        return Skipped(name)
+
+    def _pairs(self, items: list[Any]) -> dict[Any, Any]:
+        return {key: value for key, value in zip(items[::2], items[1::2], strict=True) if _is_key(key)}
+
+
+def _is_key(value: Any) -> bool:
+    """Return whether a value can be hashed and compared quickly.
+
+    Hashing a deeply nested tuple would overflow Python's stack, and large numbers can all be given the same hash.
+    """
+    if isinstance(value, int):
+        return value.bit_length() <= 64
+    return isinstance(value, str | bytes) and len(value) <= _MAX_NAME_LENGTH
+
+
+def build_dictionary(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
+    """Return a dictionary of values from a pickle; raise PickleError unless all keys are short texts or numbers."""
+    if not all(map(_is_key, keys)):
         raise PickleError("has a key that is neither text nor a number")
-    return dict(zip(names, values, strict=True))
+    return dict(zip(keys, values, strict=True))
 
 
 def named_tuple_substitute(fields: Any) -> Substitute:

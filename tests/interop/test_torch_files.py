@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections import OrderedDict
+import sys
+from argparse import Namespace
+from collections import OrderedDict, defaultdict
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import torch
 import torchvision
@@ -14,9 +17,10 @@ from safetensors.torch import save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
+from harness.core.restricted_pickle import Skipped
 from harness.interop.conventions import TORCH_CONVENTIONS
 from harness.interop.infer_architecture import build_imported_encoder, match_resnet
-from harness.interop.torch_files import read_safetensors, read_state_dict
+from harness.interop.torch_files import read_checkpoint, read_safetensors, read_state_dict
 
 
 @pytest.mark.parametrize(("encoder", "form"), [("resnet18", "safetensors"), ("resnet50", "pth")])
@@ -58,6 +62,79 @@ class Asks:
         return self.call
 
 
+FORMATS = pytest.mark.parametrize("zipped", [True, False], ids=["zip", "before 1.6"])
+
+
+@FORMATS
+@pytest.mark.parametrize("protocol", [2, 5])
+def test_tensors_are_read_as_they_were_saved(
+    zipped: bool, protocol: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check every type and kind of view in both formats, without torch.load, whose newest version refuses the older."""
+    numbers = torch.arange(24.0).reshape(2, 3, 4)
+    kinds = (
+        torch.float64,
+        torch.float16,
+        torch.bfloat16,
+        torch.int64,
+        torch.int32,
+        torch.int8,
+        torch.uint8,
+        torch.bool,
+    )
+    labelled = torch.ones(2)
+    labelled.label = Namespace()
+    saved = {str(kind): numbers.to(kind) for kind in kinds} | {
+        "whole": numbers,
+        "view": numbers[1, 1:, ::2].T,
+        "scalar": torch.tensor(3),
+        "empty": torch.zeros(0, 3),
+        "parameter": nn.Parameter(numbers + 1),
+        "with an attribute": labelled,
+    }
+    torch.save(OrderedDict(saved), tmp_path / "x", pickle_protocol=protocol, _use_new_zipfile_serialization=zipped)
+    monkeypatch.delattr(torch, "load")
+    torch.testing.assert_close(read_checkpoint(tmp_path / "x"), saved, rtol=0, atol=0)
+
+
+@FORMATS
+@pytest.mark.parametrize("protocol", [2, 5])
+def test_other_objects_are_skipped_without_being_built(zipped: bool, protocol: int, tmp_path: Path) -> None:
+    """Check that settings and other objects do not hinder the reading, and that no function of theirs is called."""
+    objects = {
+        "arguments": Namespace(lr=0.1, layers={1, 2}, frozen=frozenset([3]), by_shape={(1, 2): 3, None: 4}),
+        "path": tmp_path,
+        "array": np.arange(3),
+        "counts": defaultdict(list, a=[1], b=[2]),
+        "network": nn.Linear(1, 1),
+        "call": Asks(Path.touch, tmp_path / "ran"),
+    }
+    plain = {"epoch": 3, "groups": [{"lr": 0.5, "betas": (0.9, None)}]}
+    path = tmp_path / "last.ckpt"
+    saved = objects | plain | {"w": torch.ones(2)}
+    torch.save(saved, path, pickle_protocol=protocol, _use_new_zipfile_serialization=zipped)
+    modules = set(sys.modules)
+    found = read_checkpoint(path)
+    assert {name for name in set(sys.modules) - modules if not name.startswith("encodings")} == set()
+    assert found["arguments"] == Skipped("argparse.Namespace")
+    assert {name for name, value in found.items() if isinstance(value, Skipped)} == set(objects)
+    assert {name: found[name] for name in plain} == plain
+    assert found["w"].tolist() == [1, 1]
+    assert not (tmp_path / "ran").exists()
+
+
+@FORMATS
+def test_a_file_that_is_cut_anywhere_is_refused(zipped: bool, tmp_path: Path) -> None:
+    """Check that no truncated file gives tensors, whose missing numbers would be whatever was in the memory."""
+    path = tmp_path / "cut.ckpt"
+    torch.save({"a": torch.ones(9), "b": torch.ones(9)}, path, _use_new_zipfile_serialization=zipped)
+    whole = path.read_bytes()
+    for size in range(len(whole) - 1, 0, -7):
+        path.write_bytes(whole[:size])
+        with pytest.raises(ConfigError, match=r"cut\.ckpt is truncated or not a file of torch\.save"):
+            read_checkpoint(path)
+
+
 def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
     """Check that truncated, malicious and unrelated torch and safetensors files give a one-sentence error."""
     whole, path = tmp_path / "whole.pth", tmp_path / "broken.pth"
@@ -65,14 +142,16 @@ def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
     for size in (0, 10, 2000):
         path.write_bytes(whole.read_bytes()[:size])
         with pytest.raises(ConfigError, match=r"broken\.pth is truncated or not a file of torch\.save"):
-            read_state_dict(path)
+            read_checkpoint(path)
         as_safetensors = path.with_suffix(".safetensors")
         as_safetensors.write_bytes(whole.read_bytes()[:size])
         with pytest.raises(ConfigError, match=r"broken\.safetensors is truncated or not a safetensors file"):
             read_safetensors(as_safetensors)
     torch.save({"w": Asks(os.system, f"touch {tmp_path}/ran")}, path)
-    with pytest.raises(ConfigError, match=rf"broken\.pth asks for {os.name}\.system, which is not a tensor; refused"):
-        read_state_dict(path)
+    with pytest.raises(
+        ConfigError, match=rf"broken\.pth asks for {os.name}\.system, which no checkpoint needs; refused"
+    ):
+        read_checkpoint(path)
     assert not (tmp_path / "ran").exists()
     for odd in ([torch.zeros(1)], {"epoch": 3, "state_dict": {}}, {1: torch.zeros(1)}):
         torch.save(odd, path)

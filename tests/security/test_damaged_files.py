@@ -52,7 +52,6 @@ from harness.data.storage.splits import read_image_list
 from harness.specs.datasets import STAND_IN_SUFFIX
 from harness.tracking.results_file import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
-from tests.support.torch_versions import reads_old_format
 
 Write = Read = Callable[[Path], object]
 
@@ -195,8 +194,7 @@ def stand_in(name: str, folder: Path) -> None:
 
 SETS = [f"{name}{STAND_IN_SUFFIX}" for name in READERS]
 RESULTS = ("forged.json", "results.json", "results.json.gz")
-TORCH_FILES = ("new.pth", "old.pth") if reads_old_format() else ("new.pth",)
-ENCODERS = ("byol.pkl", *TORCH_FILES, "ours.safetensors", "simclr_tiny.ckpt-3.index")
+ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors", "simclr_tiny.ckpt-3.index")
 # For each kind of file: a function that writes valid files into a folder, a function that reads these files, and the
 # number of times that the files are damaged and read.
 KINDS: dict[str, list[tuple[Write, Read, int]]] = {
