@@ -113,7 +113,7 @@ def import_word(word: str, name: str | None, profile: str, options: ImportOption
 def _import_path(path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], word: str) -> str:
     if path.suffix == ".py":  # the user's own code, which may load weights of any size
         return _import_in_this_process(path, name, options, say, word)
-    limit = memory_limit_for(path) + LIBRARY_BYTES * (is_model_folder(path) or options.architecture is not None)
+    limit = memory_limit_for(path) + LIBRARY_BYTES  # any checkpoint may turn out to hold a network of timm
     # import the module before memory is limited, so that torch's own memory does not count towards the limit
     module, arguments = "harness.interop.importing", (path, name, options, say, word)
     return run_with_memory_limit(_import_in_this_process, *arguments, limit_bytes=limit, files=word, preload=module)

@@ -16,7 +16,9 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     parser.add_argument("word", metavar="ENCODER", help=ENCODER_HELP)
     parser.add_argument("--as", dest="name", required=True, metavar="NAME")
-    parser.add_argument("--architecture", metavar="NAME", help="the model of timm to which a file's tensors belong")
+    parser.add_argument("--part", metavar="NAME", help="one of several encoders in a checkpoint, such as student")
+    meaning = "the model of timm to which a file's tensors belong, settings such as num_heads=12, or both with a comma"
+    parser.add_argument("--architecture", metavar="NAME", help=meaning)
     parser.add_argument("--image-size", type=positive_int, metavar="PX", help="default: its own, or else 224")
     for option in ("--mean", "--std"):
         meaning = "by which it normalises pixels from 0 to 1 (default: its own, or else ImageNet's)"

@@ -24,6 +24,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import ImportedEncoderSpec
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096
+ASSUMED_NORMALISATION = "ImageNet's mean and deviation are assumed (--mean, --std)"
 SAME_FEATURES = 1e-5  # the largest difference of two networks that count as one, as a share of the largest feature
 
 
@@ -92,9 +93,7 @@ def check_library_model(model: LibraryModel, options: ImportOptions, word: str) 
     images = torch.randn(2, 3, side, side, generator=torch.Generator().manual_seed(0))
     encoder = wrap_network(model.network.float().cpu(), spec)
     features = _compute_features(encoder, images, word)
-    notes = (
-        () if model.mean is not None or options.mean else ("ImageNet's mean and deviation are assumed (--mean, --std)",)
-    )
+    notes = () if model.mean is not None or options.mean else (ASSUMED_NORMALISATION,)
     if resnet := _as_our_resnet(model.network, EncoderConventions(mean=mean, std=std), images, features):
         return replace(resnet, image_size=size, notes=notes)
     state = {name: tensor.clone(memory_format=torch.contiguous_format) for name, tensor in encoder.state_dict().items()}

@@ -88,7 +88,7 @@ def _renormalise(conversion: Renormalisation, _conv: nn.Module, inputs: tuple[Te
     return conversion.forward(*inputs)
 
 
-Padding = Literal["torch", "same", "same_pool"]
+Padding = Literal["torch", "same", "same_pool", "wide_stem"]
 InputScale = Literal["normalised", "unit"]
 
 
@@ -98,7 +98,8 @@ class EncoderConventions:
 
     Attributes:
         padding: How strided convolutions and max-pools pad: symmetrically, as in torch, or like TensorFlow's SAME (the
-            encoders of DeepMind's BYOL), or like SAME only in max-pools (SimCLR).
+            encoders of DeepMind's BYOL), or like SAME only in max-pools (SimCLR). `wide_stem` is like torch, but the
+            first convolution pads by 2 pixels although it is 3x3 (solo-learn's encoders for CIFAR).
         inputs: `normalised` for images from which ImageNet's mean was subtracted and which were divided by its standard
             deviation, or `unit` for values from 0 to 1 (SimCLR).
         mean, std: By which the encoder normalises values from 0 to 1, if not by ImageNet's.
@@ -130,6 +131,8 @@ class EncoderConventions:
             use_same_padding(encoder)
         elif self.padding == "same_pool":
             use_same_padding(encoder.pool)
+        elif self.padding == "wide_stem":
+            encoder.conv1.padding = (2, 2)
 
 
 TORCH_CONVENTIONS = EncoderConventions()

@@ -15,12 +15,14 @@ class ImportOptions:
     """Facts about an encoder that replace what its files say.
 
     Attributes:
-        architecture: the model of timm to which the tensors of a file belong.
+        part: which of the encoders in a checkpoint is meant.
+        architecture: the model of timm to which the tensors of a file belong, or settings that shapes cannot show.
         image_size: the side in pixels of the images that the encoder was made for.
         mean, std: by which it normalises red, green and blue from 0 to 1.
 
     """
 
+    part: str | None = None
     architecture: str | None = None
     image_size: int | None = None
     mean: tuple[float, ...] | None = None

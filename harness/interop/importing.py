@@ -2,24 +2,41 @@
 
 from __future__ import annotations
 
+import pickle
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from torch import Tensor
 
 from harness.config.encoder_descriptions import check_name_is_free, write_description
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.interop.checked_encoders import ASSUMED_IMAGE_SIZE, CheckedEncoder, check_library_model, check_resnet
+from harness.core.redaction import escape_controls
+from harness.interop.checked_encoders import (
+    ASSUMED_IMAGE_SIZE,
+    ASSUMED_NORMALISATION,
+    CheckedEncoder,
+    check_library_model,
+    check_resnet,
+)
+from harness.interop.checkpoint_layouts import WHOLE_FILE, find_encoder
 from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
 from harness.interop.deepmind_pickle import read_deepmind_checkpoint
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.library_models import load_model_folder, load_python_model, load_timm_model
-from harness.interop.model_folders import is_model_folder, list_model_files
+from harness.interop.model_folders import WEIGHTS_FILES, is_model_folder, list_model_files
 from harness.interop.simclr import read_simclr_encoder
 from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, is_tensorflow_checkpoint
-from harness.interop.torch_files import read_image_size, read_safetensors, read_state_dict
+from harness.interop.torch_files import (
+    is_safetensors_file,
+    is_torch_file,
+    read_checkpoint,
+    read_image_size,
+    read_safetensors,
+)
 from harness.models.tensor_files import save_tensors
 from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
@@ -93,37 +110,51 @@ def store_encoder(
 def _read_encoder(file: Path, options: ImportOptions, word: str) -> tuple[CheckedEncoder, dict[str, str]]:
     """Return the encoder in a file or folder, and facts about its files."""
     if is_model_folder(file) or file.suffix == ".py":
-        if options.architecture:
-            raise ConfigError(f"{word} says itself what its architecture is", "leave out --architecture")
+        if options.architecture or options.part:
+            raise ConfigError(f"{word} says itself what its architecture is", "leave out --architecture and --part")
         sha256 = files_sha256(list_model_files(file, word) if file.is_dir() else [file])
         model = load_model_folder(file, word) if file.is_dir() else load_python_model(file)
         source = {"file": file.name, "origin": model.library, "sha256": sha256}
         return check_library_model(model, options, word), source
-    tensors, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
-    if options.architecture:
-        model = load_timm_model({"architecture": options.architecture}, tensors, word)
-        return check_library_model(model, options, word), source
-    return check_resnet(tensors, conventions, _pretraining_size(file, source["origin"]), options, word), source
+    content, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
+    exported_padding = "stem_padding=2" if conventions.padding == "wide_stem" else None
+    try:
+        found = find_encoder(content, options.part, options.architecture or exported_padding)
+    except ConfigError as error:
+        in_model_folder = file.name in WEIGHTS_FILES and is_model_folder(file.parent)
+        raise ConfigError(f"{word} {error.problem}", "name its folder" if in_model_folder else error.remedy) from None
+    architecture, notes = found.architecture, found.describe_choices()
+    if architecture.timm_name is not None:
+        config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
+        model = replace(load_timm_model(config, found.tensors, word), image_size=architecture.image_size)
+        encoder = check_library_model(model, options, word)
+    else:
+        if architecture.has_wide_padding or exported_padding:
+            conventions = replace(conventions, padding="wide_stem" if architecture.has_wide_padding else "torch")
+        encoder = check_resnet(found.tensors, conventions, _pretraining_size(file, source["origin"]), options, word)
+        if found.part != WHOLE_FILE and not options.mean:
+            notes.append(ASSUMED_NORMALISATION)
+    if found.part != WHOLE_FILE:
+        source["part"] = escape_controls(found.part)
+    return replace(encoder, notes=(*notes, *encoder.notes)), source
 
 
-def _read_file(file: Path) -> tuple[dict[str, Tensor], EncoderConventions, dict[str, str]]:
-    """Read a checkpoint; return its tensors, how its encoder scales and pads images, and facts about the file.
+def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, str]]:
+    """Read a checkpoint; return its content, how its encoder scales and pads images, and facts about the file.
 
-    The tensors have the same names as in torchvision.
+    The first bytes tell the format, because projects use many suffixes for one format, and `.ckpt` for several.
     """
-    sha256 = files_sha256([file])
-    if file.suffix in (".pkl", ".pickle"):
-        return (
-            read_deepmind_checkpoint(file),
-            DEEPMIND_CONVENTIONS,
-            {"file": file.name, "origin": "haiku", "sha256": sha256},
-        )
-    if file.suffix in (".pth", ".pt", ".bin"):
-        return read_state_dict(file), TORCH_CONVENTIONS, {"file": file.name, "origin": "torch", "sha256": sha256}
-    if file.suffix == ".safetensors":
-        return *read_safetensors(file), {"file": file.name, "origin": "safetensors", "sha256": sha256}
-    known = ".pkl (DeepMind's BYOL checkpoints), .index (SimCLR checkpoints), .pth, .pt, .bin or .safetensors"
-    raise ConfigError(f"{file}: must end in {known}")
+    source = {"file": file.name, "sha256": files_sha256([file])}
+    with file.open("rb") as opened:
+        start = opened.read(32)
+    if is_torch_file(start):
+        return read_checkpoint(file), TORCH_CONVENTIONS, source | {"origin": "torch"}
+    if is_safetensors_file(start):
+        return *read_safetensors(file), source | {"origin": "safetensors"}
+    if start.startswith(pickle.PROTO):
+        return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, source | {"origin": "haiku"}
+    known = "a file of torch.save, a safetensors file, a BYOL checkpoint of DeepMind or a TensorFlow .index"
+    raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}, so fetch it again or convert it")
 
 
 def _read_tensorflow(path: Path) -> tuple[dict[str, Tensor], EncoderConventions, dict[str, str]]:

@@ -15,7 +15,7 @@ from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.norm import BatchNorm, Norm
 from harness.models.resnet import ENCODERS, BasicBlock, Bottleneck, ResNet, build_convolution
 
-_SHAPE_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})")
+_SHAPE_TEXT = re.compile(r"(basic|bottleneck)-(\d+)((?:-\d+x\d+){4})(-cifar)?")
 # the names of tensors that are ignored: torchvision's classifier, and the batch counters of its batch norms
 _IGNORED_TENSORS = re.compile(r"fc\..*|.*\.num_batches_tracked")
 
@@ -98,11 +98,12 @@ def build_imported_encoder(
 
 def _build_from_text(text: re.Match[str]) -> ResNet:
     """Build a ResNet with four stages from the text that describes its architecture."""
-    block, stem, stages = text.groups()
+    block, stem, stages, cifar = text.groups()
     kind = BasicBlock if block == "basic" else Bottleneck
     with torch.device("meta"):
-        net = ResNet("resnet18")
-    net.conv1, net.bn1 = build_convolution(3, int(stem), 7, 2, norm="batch"), BatchNorm(int(stem))
+        net = ResNet("resnet18_cifar" if cifar else "resnet18")
+    net.conv1 = build_convolution(3, int(stem), net.conv1.kernel_size[0], net.conv1.stride[0], norm="batch")
+    net.bn1 = BatchNorm(int(stem))
     inputs = int(stem)
     for name, stage in zip(net.stages, stages.removeprefix("-").split("-"), strict=True):
         depth, channels = map(int, stage.split("x"))
@@ -119,7 +120,7 @@ def _find_name_and_width(shape: ResNetShape, first: torch.Size) -> tuple[str, in
     """Return the name in ENCODERS and the width of the encoder with this architecture.
 
     If several encoders fit, choose the one whose first convolution has weights of the shape `first`. If no encoder
-    fits, return the text that describes the architecture, and the width 1.
+    fits, return the text that describes the architecture, and the width 1; it ends in `-cifar` for a 3x3 stem.
     """
     fitting = {}
     for name, plan in ENCODERS.items():
@@ -129,6 +130,8 @@ def _find_name_and_width(shape: ResNetShape, first: torch.Size) -> tuple[str, in
                 net = ResNet(name, width)
             if infer_shape(net.state_dict()) == shape:
                 fitting[net.conv1.weight.shape] = name, width
+    if first not in fitting and first[2:] == (3, 3) and len(shape.stages) == 4:
+        return f"{shape}-cifar", 1
     if fitting:
         return fitting.get(first) or next(iter(fitting.values()))
     if len(shape.stages) != 4:

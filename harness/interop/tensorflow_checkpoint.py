@@ -57,6 +57,8 @@ class TensorEntry:
 
 def is_tensorflow_checkpoint(path: Path) -> bool:
     """Return whether `path` names a TensorFlow checkpoint: its index file, the path without `.index`, or its folder."""
+    if path.is_file():  # Lightning's files end in .ckpt too, but TensorFlow has no file of that name
+        return path.suffix == ".index"
     return path.is_dir() or path.suffix == ".index" or path.suffix.startswith(".ckpt") or _find_index(path).exists()
 
 

@@ -31,7 +31,7 @@ class ImportedEncoderSpec(EncoderSpec):
     kind: Literal["imported"]
     encoder: str
     width: int
-    padding: Literal["torch", "same", "same_pool"]
+    padding: Literal["torch", "same", "same_pool", "wide_stem"]
     tensors_sha256: str
     inputs: Literal["normalised", "unit"] = neutral("normalised")
     library: Library = neutral("harness")

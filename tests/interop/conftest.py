@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
 
 from harness.core.from_dict import from_dict
 from harness.interop.exporting import export_encoder
+from harness.interop.import_options import ImportOptions
 from harness.interop.importing import import_encoder
 from harness.planning.site import Site
 from harness.specs.imported import ImportedEncoderSpec
@@ -30,9 +32,9 @@ def here(runs: RunsFolder, data: Path, tmp_path: Path, monkeypatch: pytest.Monke
 def imported(here: Site) -> Callable[..., tuple[str, list[str]]]:
     """Return a function that imports a file and returns the run's key and the printed messages."""
 
-    def run(file: Path, name: str = "theirs") -> tuple[str, list[str]]:
+    def run(file: Path, name: str = "theirs", **options: Any) -> tuple[str, list[str]]:
         said: list[str] = []
-        assert import_encoder(file, name, here.runs, "unknown", said.append) == name
+        assert import_encoder(file, name, here.runs, "unknown", said.append, ImportOptions(**options)) == name
         described = yaml.safe_load((Path("checkout/experiments/imported") / f"{name}.yaml").read_text())
         del described["source"], described["pretraining_size"]
         return run_key(from_dict(ImportedEncoderSpec, {"kind": "imported", **described})), said

@@ -212,7 +212,7 @@ def test_files_that_cannot_be_imported(
     for file, name, message in (
         (GOLDEN / "byol_tiny_checkpoint.pkl", "../x", r"--as \.\./x: may contain only"),
         (tmp_path / "nowhere.pth", "x", r"nowhere\.pth cannot be read: No such file"),
-        (tmp_path / "weights.h5", "x", r"weights\.h5: must end in \.pkl .*, \.index .*, \.pth"),
+        (tmp_path / "weights.h5", "x", r"weights\.h5 is not a file of torch\.save, a safetensors"),
         (tmp_path / "model.ckpt-5", "x", r"model\.ckpt-5\.index cannot be read: No such file"),
         (tmp_path, "x", "holds 0 TensorFlow checkpoints; name one"),
         (
@@ -220,7 +220,7 @@ def test_files_that_cannot_be_imported(
             "x",
             r"sharded\.ckpt\.index holds no ResNet of SimCLR's: base_model/conv2d/k",
         ),
-        (tmp_path / "other.pth", "x", r"other\.pth: layer1\.0\.conv1\.weight is missing"),
+        (tmp_path / "other.pth", "x", r"other\.pth holds no ResNet or ViT, but the tensors conv1\.weight;"),
     ):
         with pytest.raises(ConfigError, match=message):
             imported(file, name)

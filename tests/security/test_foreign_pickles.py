@@ -6,9 +6,11 @@ import io
 import os
 import pickle
 import struct
+import subprocess
 import tarfile
 import tempfile
 import tracemalloc
+import zipfile
 from pathlib import Path
 from typing import Any
 
@@ -21,9 +23,9 @@ from hypothesis import strategies as st
 from harness.core import restricted_pickle
 from harness.core.errors import ConfigError
 from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
+from harness.interop.checkpoint_layouts import find_encoder
 from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
-from harness.interop.torch_files import read_state_dict
-from tests.support.torch_versions import reads_old_format
+from harness.interop.torch_files import read_checkpoint
 
 START, STOP = b"\x80\x04", b"."
 
@@ -208,9 +210,8 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
     path, ran = tmp_path / "evil.pth", tmp_path / "ran"
     evil = {"w": Calls(os.system, f"touch {ran}")}
     torch.save(evil, path, _use_new_zipfile_serialization=False)
-    refusal = r"asks for \w+\.system, which is not a tensor; refused" if reads_old_format() else "torch before 1.6"
-    with pytest.raises(ConfigError, match=refusal):
-        read_state_dict(path)
+    with pytest.raises(ConfigError, match=r"asks for \w+\.system, which no checkpoint needs; refused"):
+        read_checkpoint(path)
     with tarfile.open(path, "w") as tar:
         for member in ("sys_info", "pickle", "storages", "tensors"):
             content = pickle.dumps(evil)
@@ -218,7 +219,7 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
             info.size = len(content)
             tar.addfile(info, io.BytesIO(content))
     with pytest.raises(ConfigError, match=r"refused|not a file of torch\.save"):
-        read_state_dict(path)
+        read_checkpoint(path)
     assert not ran.exists()
 
 
@@ -227,8 +228,83 @@ def test_small_torch_files_take_little_memory(tmp_path: Path) -> None:
     path = tmp_path / "bomb.pth"
     torch.save({"conv1.weight": torch.zeros(1).expand(1 << 40)}, path)
     with pytest.raises(ConfigError, match="claims more numbers than it holds"):
-        read_state_dict(path)
+        read_checkpoint(path)
     with torch.sparse.check_sparse_tensor_invariants():
         torch.save({"w": torch.sparse_coo_tensor([[0]], [1.0], (1 << 40,))}, path)
-    with pytest.raises(ConfigError, match=r"not a plain state dict|not a file of torch\.save"):
-        read_state_dict(path)
+    with pytest.raises(ConfigError, match=r"the keys w \(torch._utils._rebuild_sparse_tensor\) without named tensors"):
+        find_encoder(read_checkpoint(path))
+    shared = torch.zeros(1000)
+    torch.save({f"layer1.{block}.conv1.weight": shared for block in range(100)}, path)
+    with pytest.raises(ConfigError, match="claims more numbers than it holds"):
+        find_encoder(read_checkpoint(path))
+
+
+def write_archive(path: Path, content: bytes, storage: bytes = b"\0" * 4) -> Path:
+    """Write a file in torch's zip format with this pickle and one storage, both compressed."""
+    with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("archive/data.pkl", content)
+        archive.writestr("archive/data/0", storage)
+        archive.writestr("archive/filler", os.urandom(min(len(content), 2_000_000)))
+    return path
+
+
+@pytest.mark.parametrize("function", [os.system, eval, exec, subprocess.check_output, subprocess.Popen, __import__])
+def test_a_checkpoint_that_runs_a_program_is_refused(function: Any, tmp_path: Path) -> None:
+    """Check that an attack is named as one, even inside an object that is skipped and beside usable tensors."""
+    path = tmp_path / "evil.ckpt"
+    torch.save({"w": torch.ones(1), "settings": Calls(Path, Calls(function, f"touch {tmp_path}/ran"))}, path)
+    with pytest.raises(
+        ConfigError, match=rf"evil\.ckpt asks for \w+\.{function.__name__}, .* none of its code was run$"
+    ):
+        read_checkpoint(path)
+    assert not (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize("attack", [*attacks("x"), *BOMBS])
+def test_no_attack_succeeds_in_a_checkpoint(attack: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the reader that skips objects runs no code and takes little memory either."""
+    monkeypatch.setattr(restricted_pickle, "MAX_OPERATIONS", 20_000)
+    path = write_archive(tmp_path / "evil.ckpt", (attacks(str(tmp_path / "ran")) | BOMBS)[attack])
+    tracemalloc.start()
+    try:
+        with pytest.raises(ConfigError):
+            find_encoder(read_checkpoint(path))
+        assert tracemalloc.get_traced_memory()[1] < 50e6
+    finally:
+        tracemalloc.stop()
+    assert not (tmp_path / "ran").exists()
+
+
+def tensor(stored: int, shown: int) -> bytes:
+    """Return a pickle of a tensor of `shown` floats, in a storage that declares `stored` floats."""
+    count, length = (pickle.dumps(number, protocol=2)[2:-1] for number in (stored, shown))
+    storage = b"(" + text("storage") + name("torch", "FloatStorage") + text("0") + text("cpu") + count + b"tQ"
+    return START + name("torch._utils", "_rebuild_tensor_v2") + b"(" + storage + b"K\0" + length + b"\x85K\1\x85tR."
+
+
+def test_a_tensor_cannot_reach_beyond_its_bytes(tmp_path: Path) -> None:
+    """Check that a tensor can neither show foreign memory, nor allocate or unpack more than its file's size."""
+    path = tmp_path / "forged.pth"
+    assert read_checkpoint(write_archive(path, tensor(1, 1))).tolist() == [0]
+    for stored, shown, size in ((1, 9, 4), (9, 9, 4), (1 << 40, 1, 4), (1, 1, 4_000_000), (1_000_000, 1, 4_000_000)):
+        with pytest.raises(ConfigError, match="is truncated or not a file"):
+            read_checkpoint(write_archive(path, tensor(stored, shown), b"\0" * size))
+
+
+def test_the_search_for_an_encoder_ends(tmp_path: Path) -> None:
+    """Check a checkpoint that contains itself, and one in which 2**80 paths lead to the same tensor."""
+    circle: dict[str, Any] = {"w": torch.ones(1)}
+    circle["again"] = doubled = circle
+    for _ in range(80):
+        doubled = {"a": doubled, "b": doubled}
+    torch.save(doubled, tmp_path / "maze.pth")
+    with pytest.raises(ConfigError, match=r"holds no ResNet or ViT, but the tensors (a\.){80}w;"):
+        find_encoder(read_checkpoint(tmp_path / "maze.pth"))
+
+
+def test_keys_with_one_hash_are_refused(tmp_path: Path) -> None:
+    """Check that keys cannot be numbers that all have the same hash, which would make reading take quadratic time."""
+    path = tmp_path / "collisions.pkl"
+    path.write_bytes(pickle.dumps({number * (2**61 - 1): None for number in range(100)}))
+    with pytest.raises(PickleError, match="has a key that is neither"):
+        read_pickle(path, NUMPY_SUBSTITUTES)

@@ -1,0 +1,263 @@
+"""Find the encoder in a training checkpoint, among heads, copies of the encoder and the state of the optimizer.
+
+Projects differ in the dictionary that holds the weights, and in the prefix of their names: `state_dict` and `backbone.`
+in lightly, `teacher` and `module.backbone.` in DINO. No list of projects is needed: an encoder is wherever the first
+layers of a known architecture are. Such a place is a part, named by its keys and prefix: `state_dict.backbone`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from torch import Tensor
+
+from harness.core.errors import ConfigError
+from harness.core.redaction import escape_controls
+from harness.core.restricted_pickle import Skipped
+from harness.interop.checkpoint_architecture import (
+    Architecture,
+    ArchitectureOption,
+    describe_resnet,
+    describe_timm_network,
+    describe_vit,
+    list_timm_tensors,
+)
+from harness.interop.torch_files import INFLATED, is_inflated
+
+WHOLE_FILE = "."  # the name of the part that has neither keys nor a prefix
+_MAX_PATH_LENGTH, _MAX_PARTS = 200, 32  # a hostile file could nest without end, or repeat an encoder's first layer
+_SHOWN_KEYS = 12
+# Modules beside an encoder's layers that only its training needs. Any other module may belong to the encoder, so it is
+# kept, and the import is refused unless the architecture has it.
+_HEADS = re.compile(r"(fc|linear|neck)\.|[^.]*(head|classifier|projec|predict|prototypes|queue|decoder|mask_token)")
+# DINO evaluates its teacher; all other methods evaluate the network that the optimizer updates.
+_RANKS = (
+    (re.compile(r"momentum|target|optimizer|callbacks|(?<![a-z])(ema|k|key|loss)(?![a-z])"), 3),
+    (re.compile(r"teacher"), 0),
+    (re.compile(r"student"), 2),
+)
+_USUAL_RANK = 1
+# how the names in the ViTs of torchvision and mmselfsup become timm's; applied in this order
+_VIT_NAMES = (
+    (r"^(conv_proj|patch_embed\.projection)\.", "patch_embed.proj."),
+    (r"^class_token$", "cls_token"),
+    (r"^encoder\.pos_embedding$", "pos_embed"),
+    (r"^(encoder\.ln|ln1)\.", "norm."),
+    (r"^(encoder\.layers\.encoder_layer_|layers\.)", "blocks."),
+    (r"\.ln_?([12])\.", r".norm\1."),
+    (r"\.self_attention\.in_proj_", ".attn.qkv."),
+    (r"\.self_attention\.out_proj\.", ".attn.proj."),
+    (r"\.(mlp\.0|mlp\.linear_1|ffn\.layers\.0\.0)\.", ".mlp.fc1."),
+    (r"\.(mlp\.3|mlp\.linear_2|ffn\.layers\.1)\.", ".mlp.fc2."),
+)
+_VIT_BLOCK = re.compile(
+    r"(.*\.)?(?:(blocks|layers)\.0\.attn\.qkv\.weight|encoder\.layers\.encoder_layer_0\.self_attention\.in_proj_weight)"
+)
+_VIT_STEMS = ("patch_embed.proj.weight", "patch_embed.projection.weight", "conv_proj.weight")
+_SOLO_LEARN_PREFIXES = ("backbone.", "momentum_backbone.", "encoder.", "momentum_encoder.")
+_RESNET_BLOCK = re.compile(r"(.*\.)?(layer1|[234])\.0\.conv1\.weight")
+
+
+@dataclass(frozen=True)
+class FoundEncoder:
+    """The encoder of a checkpoint.
+
+    Attributes:
+        tensors: Its weights, by the names of torchvision (a ResNet) or timm (any other network).
+        part: Where in the checkpoint it is.
+        other_parts: Where the checkpoint has other encoders.
+
+    """
+
+    tensors: dict[str, Tensor]
+    architecture: Architecture
+    part: str
+    other_parts: tuple[str, ...]
+
+    def describe_choices(self) -> list[str]:
+        """Return a line for everything that was chosen or assumed, with the option that changes it."""
+        lines = [] if self.part == WHOLE_FILE and not self.other_parts else [f"took the encoder {_list([self.part])}"]
+        if self.other_parts:
+            lines[0] += f"; --part chooses another: {_list(self.other_parts)}"
+        return lines + list(self.architecture.assumptions)
+
+
+@dataclass(frozen=True)
+class _Part:
+    """A place in a checkpoint that holds an encoder.
+
+    Attributes:
+        path: The keys that lead to `state`, each followed by a dot.
+        state: The dictionary with its tensors, and those of other modules.
+        rename: Returns the usual name of a tensor, given its name after the prefix.
+        describe: Returns the architecture, given the renamed tensors.
+
+    """
+
+    path: str
+    state: Mapping[str, Tensor]
+    prefix: str
+    rename: Callable[[str], str]
+    describe: Callable[[Mapping[str, Tensor]], Architecture]
+
+    @property
+    def name(self) -> str:
+        return (self.path + self.prefix).removesuffix(".") or WHOLE_FILE
+
+
+def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | None = None) -> FoundEncoder:
+    """Return the encoder in the content of a checkpoint; raise ConfigError, without the file's name, if it has none.
+
+    Args:
+        checkpoint: What `read_checkpoint` returns, or a dictionary of tensors.
+        part: The name of a part, or some consecutive words of it; None chooses the one that its method evaluates.
+        architecture: The value of `--architecture`; see `ArchitectureOption`.
+
+    """
+    option = ArchitectureOption.parse(architecture)
+    timm_names = list_timm_tensors(option) if option.name else []
+    finders: list[Callable[[str, Mapping[str, Tensor], ArchitectureOption], Iterator[_Part]]] = (
+        [partial(_find_timm_networks, names=timm_names)] if option.name else [_find_resnets, _find_vits]
+    )
+    places = (
+        found for path, state in _find_states(checkpoint) for find in finders for found in find(path, state, option)
+    )
+    parts = sorted(islice(places, _MAX_PARTS), key=lambda found: (_rank(found.name), found.name.count(".")))
+    if not parts:
+        wanted = f"{option.name} of timm" if option.name else "ResNet or ViT"
+        raise ConfigError(
+            f"holds no {wanted}, but {_describe_content(checkpoint)}",
+            "name its network in timm by `harness import --architecture`, or build it in a .py file",
+        )
+    chosen = parts[0] if part is None else _choose_part(parts, part)
+    inner = tuple(
+        other.prefix for other in parts if other.state is chosen.state and len(other.prefix) > len(chosen.prefix)
+    )
+    renamed = {
+        chosen.rename(name.removeprefix(chosen.prefix)): tensor
+        for name, tensor in chosen.state.items()
+        if name.startswith(chosen.prefix) and not name.startswith(inner)
+    }
+    needed = set(timm_names)
+    tensors = {name: tensor for name, tensor in renamed.items() if name in needed or not _HEADS.match(name)}
+    if is_inflated(tensors.values()):
+        raise ConfigError(INFLATED)
+    others = tuple(other.name for other in parts if other is not chosen)
+    return FoundEncoder(tensors, chosen.describe(tensors), chosen.name, others)
+
+
+def _find_states(checkpoint: Any) -> Iterator[tuple[str, dict[str, Tensor]]]:
+    """Yield the tensors of each dictionary, outer ones first, with the keys that lead to it, each followed by a dot."""
+    waiting, seen = deque([("", checkpoint)]), {id(checkpoint)}
+    while waiting:
+        path, container = waiting.popleft()
+        if not isinstance(container, dict | list | tuple) or len(path) > _MAX_PATH_LENGTH:
+            continue
+        state = {}
+        for key, value in container.items() if isinstance(container, dict) else enumerate(container):
+            if isinstance(value, Tensor) and isinstance(key, str) and len(key) <= _MAX_PATH_LENGTH:
+                state[key] = value
+            elif isinstance(value, dict | list | tuple) and id(value) not in seen:  # a pickle can contain itself
+                seen.add(id(value))
+                waiting.append((f"{path}{key}."[: _MAX_PATH_LENGTH + 1], value))
+        if state:
+            yield path, state
+
+
+def _find_resnets(path: str, state: Mapping[str, Tensor], option: ArchitectureOption) -> Iterator[_Part]:
+    """Yield the ResNets with torchvision's names, and those whose layers an nn.Sequential has numbered."""
+    for block in filter(None, map(_RESNET_BLOCK.fullmatch, state)):
+        prefix, stage = block[1] or "", block[2]
+        first_stage = None if stage == "layer1" else int(stage)
+        # only the first of the numbered stages counts, and only after a convolution and a batch norm
+        if first_stage and (
+            f"{prefix}1.running_mean" not in state or f"{prefix}{first_stage - 1}.0.conv1.weight" in state
+        ):
+            continue
+        # solo-learn is the project whose methods all train a linear layer of this name beside the encoder
+        solo_learn = path == "state_dict." and prefix in _SOLO_LEARN_PREFIXES and "classifier.weight" in state
+        describe = partial(describe_resnet, option=option, first_stage=first_stage, solo_learn=solo_learn)
+        rename = partial(_rename_sequential, first_stage=first_stage) if first_stage else str
+        yield _Part(path, state, prefix, rename, describe)
+
+
+def _rename_sequential(name: str, first_stage: int) -> str:
+    number, _, rest = name.partition(".")
+    layers = {"0": "conv1", "1": "bn1"} | {str(first_stage + i): f"layer{i + 1}" for i in range(4)}
+    return f"{layers[number]}.{rest}" if number in layers else name
+
+
+def _find_vits(path: str, state: Mapping[str, Tensor], option: ArchitectureOption) -> Iterator[_Part]:
+    """Yield the ViTs with the names of timm (which DINO and MoCo v3 use too), of mmselfsup or of torchvision."""
+    for block in filter(None, map(_VIT_BLOCK.fullmatch, state)):
+        prefix = block[1] or ""
+        if any(prefix + stem in state for stem in _VIT_STEMS):
+            moco = prefix.endswith(("base_encoder.", "momentum_encoder."))
+            rename = str if block[2] == "blocks" else _rename_vit
+            yield _Part(path, state, prefix, rename, partial(describe_vit, option=option, moco=moco))
+
+
+def _rename_vit(name: str) -> str:
+    for theirs, timms in _VIT_NAMES:
+        name = re.sub(theirs, timms, name)
+    return name
+
+
+def _find_timm_networks(
+    path: str, state: Mapping[str, Tensor], option: ArchitectureOption, names: list[str]
+) -> Iterator[_Part]:
+    """Yield the networks that have the first of the tensors `names`, and one from the middle."""
+    for name in state:
+        prefix = name.removesuffix(names[0])
+        if f".{name}".endswith(f".{names[0]}") and prefix + names[len(names) // 2] in state:
+            yield _Part(path, state, prefix, str, partial(describe_timm_network, option=option))
+
+
+def _rank(name: str) -> int:
+    """Return the place of a part in the order of preference."""
+    return next((rank for words, rank in _RANKS if words.search(name.lower())), _USUAL_RANK)
+
+
+def _choose_part(parts: list[_Part], wanted: str) -> _Part:
+    """Return the part of this name, or else the only one whose name has these words, or else this text."""
+    words = wanted.strip(".")
+    for fitting in (
+        [part for part in parts if part.name == wanted],
+        [part for part in parts if f".{words}." in f".{part.name}."],
+        [part for part in parts if words in part.name],
+    ):
+        if len(fitting) == 1:
+            return fitting[0]
+    problem = f"has {len(fitting) or 'no'} encoders that fit --part {escape_controls(wanted)}"
+    raise ConfigError(problem, f"choose one of {_list([part.name for part in parts])}")
+
+
+def _describe_content(checkpoint: Any) -> str:
+    """Return the names of the modules that have tensors; if there are none, the keys or the type of the content."""
+    modules = dict.fromkeys(
+        path + ".".join(name.split(".")[:2]) + (".*" if name.count(".") > 1 else "")
+        for path, state in _find_states(checkpoint)
+        for name in state
+    )
+    if modules:
+        return f"the tensors {_list(modules)}"
+    if isinstance(checkpoint, dict) and checkpoint:
+        keys = (
+            f"{key} ({value.name})" if isinstance(value, Skipped) else str(key) for key, value in checkpoint.items()
+        )
+        return f"the keys {_list(keys)} without named tensors"
+    if isinstance(checkpoint, Skipped):
+        return f"a whole {_list([checkpoint.name])}, which only its own code can build, instead of its state_dict()"
+    return "no named tensors"
+
+
+def _list(names: Iterable[str]) -> str:
+    """Return the first names from a foreign file as a text that is safe to print."""
+    first = [escape_controls(name[:_MAX_PATH_LENGTH]) for name in islice(names, _SHOWN_KEYS + 1)]
+    return ", ".join(first[:_SHOWN_KEYS]) + (" and more" if len(first) > _SHOWN_KEYS else "")
