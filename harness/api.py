@@ -19,8 +19,10 @@ from harness.commands.addresses import (
     suggest_missing_run,
     warn_if_outdated,
 )
+from harness.commands.arguments import EncoderChoice
 from harness.commands.embed import load_embedder
 from harness.commands.output import print_warning
+from harness.commands.own_rows import name_tables_with_encoders
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
 from harness.commands.search import draft_search, run_search
@@ -139,7 +141,9 @@ def _to_builtins(value: Any) -> Any:
     )
 
 
-def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> pd.DataFrame:
+def results(
+    *names: str, profile: str = "laptop", seeds: int | None = None, encoder: str | Sequence[str] = ()
+) -> pd.DataFrame:
     """Return the results and settings of tables, with a row for each seed of each cell.
 
     The columns are `table`, `cell`, `seed`, `state` (done, diverged, failed or pending), `encoder_key` and
@@ -151,9 +155,12 @@ def results(*names: str, profile: str = "laptop", seeds: int | None = None) -> p
         names: tables or figures, such as `table5b`; without names, all tables.
         profile: the scale of the experiments.
         seeds: the number of seeds, which may exceed the number that a table declares.
+        encoder: one or more encoders as for `harness run --encoder`, whose cells follow those of the paper.
 
     """
-    expansions = expand_tables(parse_table_names(names), profile, seeds)
+    choices = [EncoderChoice(word) for word in ([encoder] if isinstance(encoder, str) else encoder)]
+    tables = name_tables_with_encoders(names, choices, profile)
+    expansions = expand_tables(parse_table_names(tables), profile, seeds)
     runs, store = read_site().runs, MemoryStore()
     sync_runs(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=print_warning)
     rows, settings = [], []

@@ -7,12 +7,29 @@ from __future__ import annotations
 
 import math
 import os
-from argparse import ArgumentParser, ArgumentTypeError
+from argparse import Action, ArgumentError, ArgumentParser, ArgumentTypeError, Namespace
+from typing import NamedTuple
 
 NAMES_HELP = (
     "tables (table5b or 5b; table14 for all its parts), figures (figure3a; `figures` for all), or `tables` for all; "
     "no-table9 leaves out a table and its figures"
 )
+
+
+class EncoderChoice(NamedTuple):
+    """An encoder as the user has named it, and what tables should call it; None for its usual title."""
+
+    word: str
+    label: str | None = None
+
+
+class _LabelLastEncoder(Action):
+    """Gives a label to the encoder that was named just before. `WORD=LABEL` would be ambiguous: `epoch=9.ckpt`."""
+
+    def __call__(self, _parser: ArgumentParser, options: Namespace, label: object, _option: str | None = None) -> None:
+        if not options.encoder or options.encoder[-1].label is not None:
+            raise ArgumentError(self, "must follow the --encoder whose row it names")
+        options.encoder = [*options.encoder[:-1], options.encoder[-1]._replace(label=str(label))]
 
 
 def add_profile(parser: ArgumentParser) -> None:
@@ -34,15 +51,29 @@ def add_cells(parser: ArgumentParser) -> None:
     )
 
 
+def add_encoders(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--encoder",
+        type=EncoderChoice,
+        action="append",
+        default=[],
+        help="repeat BYOL's row with this encoder, such as facebook/dinov2-small, in a copy of each table; repeatable",
+    )
+    parser.add_argument(
+        "--label", dest="encoder", action=_LabelLastEncoder, metavar="TEXT", help="label of the --encoder before it"
+    )
+
+
 def add_table_names(parser: ArgumentParser) -> None:
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"{NAMES_HELP} (default: everything)")
 
 
 def add_selection(parser: ArgumentParser) -> None:
-    """Add the arguments that select runs: the profile, the seeds, the cells and the tables."""
+    """Add the arguments that select runs: the profile, the seeds, the cells, the encoders and the tables."""
     add_profile(parser)
     add_seeds(parser)
     add_cells(parser)
+    add_encoders(parser)
     add_table_names(parser)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from harness.commands import report
+from harness.commands.arguments import EncoderChoice
 from harness.commands.output import print_line
 from harness.commands.rendering import ReportDestination, build_tables, compare_tables
 from harness.commands.selection import TableSelection
@@ -32,9 +33,16 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.set_defaults(command=paper)
 
 
-def paper(names: Sequence[str], profile: str, seeds: int | None, source: str | None, columns: int) -> int:
+def paper(
+    names: Sequence[str],
+    profile: str,
+    seeds: int | None,
+    source: str | None,
+    columns: int,
+    encoder: Sequence[EncoderChoice] = (),
+) -> int:
     """Write the report from the same results as `harness report`; start no runs."""
-    return report.report(names, profile, seeds, source, partial(render_paper, two_columns=columns == 2))
+    return report.report(names, profile, seeds, source, partial(render_paper, two_columns=columns == 2), encoder)
 
 
 def render_paper(

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from harness.commands.arguments import add_json, add_selection, non_negative_hours, positive_int
+from harness.commands.arguments import EncoderChoice, add_json, add_selection, non_negative_hours, positive_int
 from harness.commands.datasets import warn_of_missing_datasets
 from harness.commands.output import print_json
+from harness.commands.own_rows import name_tables_with_encoders, print_own_row_advice
 from harness.commands.plan_estimate import Estimate
 from harness.commands.plan_json import describe_estimate
 from harness.commands.plan_text import print_cost, print_estimate
@@ -33,6 +34,7 @@ class PlanOptions:
     profile: str
     seeds: int | None = None
     cell: Sequence[str] = ()
+    encoder: Sequence[EncoderChoice] = ()
     gpu: str | None = None
     gpus: int | None = None
     gpus_per_run: int | None = None
@@ -48,7 +50,8 @@ class PlanOptions:
         """
         if self.draft is not None:
             return [self.draft]
-        expansions = filter_cells(expand_tables(parse_table_names(self.names), self.profile, self.seeds), self.cell)
+        names = name_tables_with_encoders(self.names, self.encoder, self.profile)
+        expansions = filter_cells(expand_tables(parse_table_names(names), self.profile, self.seeds), self.cell)
         if not expansions:
             raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")
         return expansions
@@ -98,6 +101,7 @@ def plan(**arguments: Any) -> int:
     if options.json:
         return print_json(describe_estimate(estimate))
     print_estimate(estimate, every_run=options.runs or len(estimate.expansions) == 1)
+    print_own_row_advice(estimate.expansions)
     return 0
 
 

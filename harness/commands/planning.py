@@ -9,6 +9,7 @@ from harness.commands.output import print_line, print_warning
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable, describe_size_differences, list_shortcuts
 from harness.config.experiment_files import profile_names
+from harness.config.own_rows import own_table_folder, own_table_ids
 from harness.config.profile import read_profile
 from harness.config.sweep_file import sweep_folder, sweep_names
 from harness.config.table_file import table_ids
@@ -84,13 +85,14 @@ def _warn_of_unreadable_record(key: str, site: Site) -> None:
 def plan_all_tables(site: Site) -> list[Plan]:
     """Plan every table at the scale of every profile, with the declared seeds and all other seeds of existing runs.
 
-    Sweeps are planned for the profiles at which they have been started.
+    Sweeps and tables with own rows are planned for the profiles at which they have been started.
     """
     seeds = _recorded_seeds(site.runs)
     plans = []
     for profile in profile_names():
         sweeps = [name for name in sweep_names() if (sweep_folder(name) / profile).is_dir()]
-        expansions = [expand_table(table, profile, also=seeds) for table in (*table_ids(), *sweeps)]
+        own_tables = [table for table in own_table_ids() if (own_table_folder(table) / profile).is_dir()]
+        expansions = [expand_table(table, profile, also=seeds) for table in (*table_ids(), *own_tables, *sweeps)]
         plans.append(plan_runs(expansions, profile, site, measured=False))
     return plans
 

@@ -13,6 +13,7 @@ from harness.commands.results import sync_and_read_results
 from harness.commands.selection import TableSelection
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable
+from harness.config.own_rows import own_table_folder, read_own_rows
 from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_folder, sweep_names
 from harness.config.table_file import table_ids
 from harness.core.atomic_write import write_atomically
@@ -27,6 +28,7 @@ from harness.reporting.claims.judge import count_table_judgements, judge_claim
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.write import write_figure
 from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.own_rows_layout import OwnRowsLayout, add_own_rows
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.sweep_layout import build_sweep_layout
 from harness.reporting.layouts.table_layout import TableLayout
@@ -34,9 +36,11 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.own_numbers import describe_own_numbers
 from harness.reporting.tables.rung_scores import add_rung_scores
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
+from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
 
@@ -114,11 +118,15 @@ def render_report_from_home(
 
 def check_report_folders(selection: TableSelection, folder: Path) -> None:
     """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
-    sweeps = set(selection.tables).intersection(sweep_names())
-    for name in sweeps:
-        check_tables_writable(sweep_folder(name) / folder.name)
-    if selection.figures or sweeps != set(selection.tables):
-        check_tables_writable(folder)
+    for needed in {_table_folder(table, folder) for table in selection.tables} | {folder for _ in selection.figures}:
+        check_tables_writable(needed)
+
+
+def _table_folder(table: str, papers_folder: Path) -> Path:
+    """Return the folder of a table's files; sweeps and tables with own rows have their own."""
+    if table in sweep_names():
+        return sweep_folder(table) / papers_folder.name
+    return own_table_folder(table) / papers_folder.name if read_own_rows(table) else papers_folder
 
 
 def read_layouts(selection: TableSelection, expansions: Sequence[ExpandedTable]) -> dict[str, TableLayout]:
@@ -127,13 +135,18 @@ def read_layouts(selection: TableSelection, expansions: Sequence[ExpandedTable])
     The layouts are read before a sweep, so that a mistake in a layout is reported before hours of training.
     """
     in_figures = (table for figure in selection.figures for table in read_figure_layout(figure)[0].table_ids())
-    known, sweeps = table_ids(), {expansion.table: expansion for expansion in expansions if expansion.is_sweep}
+    expanded = {expansion.table: expansion for expansion in expansions}
     return {
-        table: build_sweep_layout(*read_sweep(sweep_file_path(table)), sweeps[table])
-        if table in sweeps
-        else read_table_layout(table, declared_cell_ids(table) if table in known else ())
-        for table in dict.fromkeys((*selection.tables, *in_figures))
+        table: _read_layout(table, expanded.get(table)) for table in dict.fromkeys((*selection.tables, *in_figures))
     }
+
+
+def _read_layout(table: str, expansion: ExpandedTable | None) -> TableLayout:
+    if expansion and expansion.is_sweep:
+        return build_sweep_layout(*read_sweep(sweep_file_path(table)), expansion)
+    if own := read_own_rows(table):
+        return add_own_rows(_read_layout(own.table, None), table, own, expansion.own_cells if expansion else {})
+    return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
 
 
 def render_report(
@@ -154,16 +167,20 @@ def render_report(
     claims = read_claims()
     built = build_tables(layouts, expansions, profile, results, prepared)
     tables = compare_tables(built, claims, destination.origin)
+    expanded = {expansion.table: expansion for expansion in expansions}
     for table in selection.tables:
-        is_sweep = not tables[table].layout.has_paper
-        folder = sweep_folder(table) / destination.folder.name if is_sweep else destination.folder
+        folder = _table_folder(table, destination.folder)
         written = write_table(tables[table], folder)
         print_line("")
         for line in render_markdown(tables[table]).split("\n"):
             print_line(line)
-        if is_sweep:
-            expansion = next(expansion for expansion in expansions if expansion.table == table)
-            written += write_sweep_figure_and_page(tables[table], expansion, results, progress, folder)
+        for line in describe_own_numbers(tables[table]):
+            print_line(line)
+        if not tables[table].layout.has_paper:
+            written += write_sweep_figure_and_page(tables[table], expanded[table], results, progress, folder)
+        elif isinstance(tables[table].layout, OwnRowsLayout):
+            shown = _without_unmeasured_cells(expanded[table], results)
+            written.append(_write_page(folder, (tables[table],), [shown], (), results, progress, ()))
         if commands := dict.fromkeys(one for number in tables[table].numbers.values() for one in number.commands):
             print_line(f"to prepare the missing data, run {', '.join(commands)}")
         notes = folder / f"{tables[table].layout.name}.{NOTES_SUFFIX}"
@@ -196,10 +213,20 @@ def build_tables(
     tables = {}
     for table, layout in layouts.items():
         expansion = expanded.get(table)
-        collected = collect_results(expansion, results) if expansion else {}
         scored = add_rung_scores(layout, expansion, results) if expansion else layout
+        if expansion and isinstance(layout, OwnRowsLayout):
+            expansion = _without_unmeasured_cells(expansion, results)
+            scored = layout.quoting_all_but(expansion.cells)
+        collected = collect_results(expansion, results) if expansion else {}
         tables[table] = build_table(scored, expansion, collected, profile, prepared)
     return tables
+
+
+def _without_unmeasured_cells(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+    """Return a table with own rows without those cells of the paper for which we have no result; none is awaited."""
+    collected = collect_results(expansion, results)
+    measured = {cell for cell, seeds in collected.items() if any(seed.state in FINISHED_STATES for seed in seeds)}
+    return expansion.with_cells(measured.union(expansion.own_cells))
 
 
 def compare_tables(tables: Mapping[str, Table], claims: Sequence[Claim], origin: str) -> dict[str, Table]:

@@ -7,9 +7,10 @@ from argparse import ArgumentParser
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from harness.commands.arguments import NAMES_HELP, add_cells, add_profile, add_seeds
+from harness.commands.arguments import NAMES_HELP, EncoderChoice, add_cells, add_encoders, add_profile, add_seeds
 from harness.commands.datasets import ensure_datasets, table10_datasets
 from harness.commands.output import print_line, print_warning
+from harness.commands.own_rows import name_tables_with_encoders, print_own_row_advice
 from harness.commands.plan_text import print_work_ahead
 from harness.commands.planning import plan_runs, warn_of_outdated_runs
 from harness.commands.rendering import (
@@ -41,21 +42,31 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     add_seeds(parser)
     add_cells(parser)
+    add_encoders(parser)
     # `harness run` requires a name, so that nobody starts the runs of all tables by accident
     parser.add_argument("names", nargs="+", metavar="NAME", help=NAMES_HELP)
     parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
     parser.set_defaults(command=run)
 
 
-def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[str], redo_changed: bool = False) -> int:
+def run(
+    names: Sequence[str],
+    profile: str,
+    seeds: int | None,
+    cell: Sequence[str],
+    redo_changed: bool = False,
+    encoder: Sequence[EncoderChoice] = (),
+) -> int:
     """Execute the missing runs, then write all requested tables and figures.
 
     If the user names cells, only the runs of these cells are executed. With `redo_changed`, finished runs are executed
-    again if the code that computed them has changed since then.
+    again if the code that computed them has changed since then. With `encoder`, only the rows of these encoders are
+    executed.
     """
     started = time.monotonic()
     site = read_site()
     check_site_writable(site)
+    names = name_tables_with_encoders(names, encoder, profile)
     selection = parse_table_names(names)
     check_report_folders(selection, report_folder(profile))
     expansions = expand_tables(selection, profile, seeds)
@@ -74,7 +85,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
             print_line(f"to be repeated, because their networks were deleted after another choice: {titles}")
             plan = plan_runs(chosen, profile, site)
         warn_of_outdated_runs(plan)
-        full_plan = plan_runs(expansions, profile, site, measured=False) if cell else plan
+        full_plan = plan_runs(expansions, profile, site, measured=False) if chosen != expansions else plan
         ready = ensure_datasets(plan, table10_datasets(layouts, profile).values(), site)
         outcome, records, ready_s = None, {}, time.monotonic() - started
         if ready.missing:
@@ -82,6 +93,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
             print_work_ahead(
                 ready, is_search=any(isinstance(layout, SweepLayout) and layout.search for layout in shown)
             )
+            print_own_row_advice(chosen)
             outcome = _execute_missing(ready, site, started)
             records = _read_records(ready, site)
             _print_problems(ready, site, outcome, records)
@@ -96,6 +108,7 @@ def run(names: Sequence[str], profile: str, seeds: int | None, cell: Sequence[st
         prepared = render_report_from_home(selection, layouts, expansions, full_plan, profile, site, render_report)
     if outcome is not None:
         _print_times(records.values(), outcome, {"data": ready_s, "report": time.monotonic() - executed})
+    print_own_row_advice(chosen)
     failed = outcome is not None and bool(outcome.failed or outcome.skipped)
     has_failed_run = any(_has_failed(run, site) for run in plan.runs)
     asked = {(expansion.table, cell) for expansion in chosen for cell in expansion.cells}

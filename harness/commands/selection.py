@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import fnmatch
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.config.own_rows import own_table_ids
 from harness.config.sweep_file import sweep_names
 from harness.config.sweep_table import table_and_sweep_names
 from harness.core.errors import ConfigError
@@ -39,7 +40,7 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
     """
     tables: list[str] = []
     figures: list[str] = []
-    sweeps = sweep_names()
+    sweeps, own_tables = sweep_names(), own_table_ids()
     exclusions = [name for name in names if name.startswith("no-") and name not in sweeps]
     names = [name for name in names if name not in exclusions] or ["tables"]
     for name in names:
@@ -48,6 +49,8 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
             figures += figure_ids()
         elif name in sweeps:
             tables.append(name)
+        elif name.removeprefix("table") in own_tables:
+            tables.append(name.removeprefix("table"))
         elif name.startswith("figure"):
             figures += _matching_ids(name.removeprefix("figure"), figure_ids(), "figure")
         else:
@@ -67,7 +70,7 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
 def _matching_ids(name: str, known: Sequence[str], noun: str) -> list[str]:
     parts = [known_id for known_id in known if known_id == name or (known_id[:-1] == name and known_id[-1].isalpha())]
     if not parts:
-        full_names = [f"table{known_id}" for known_id in table_layout_ids()] + [
+        full_names = [f"table{known_id}" for known_id in (*table_layout_ids(), *own_table_ids())] + [
             f"figure{known_id}" for known_id in figure_ids()
         ]
         raise ConfigError(
@@ -92,7 +95,7 @@ def expand_tables(selection: TableSelection, profile: str, seeds: int | None) ->
         for table in dict.fromkeys(reference.table for reference in references):
             cells = {reference.cell for reference in references if reference.table == table}
             before = expansions[table].cells if table in expansions else ()
-            expansions[table] = _with_cells(expand_table(table, profile, seeds), cells.union(before))
+            expansions[table] = expand_table(table, profile, seeds).with_cells(cells.union(before))
     return [
         drop_outdated_stops(expansion, read_site().runs) if expansion.is_sweep else expansion
         for expansion in expansions.values()
@@ -102,8 +105,9 @@ def expand_tables(selection: TableSelection, profile: str, seeds: int | None) ->
 def filter_cells(expansions: Sequence[ExpandedTable], patterns: Sequence[str]) -> list[ExpandedTable]:
     """Return the tables with only those cells whose names match one of the patterns; without patterns, keep all cells.
 
-    The patterns may contain wildcards as in a shell.
+    The patterns may contain wildcards as in a shell. Of a table with own rows, only these rows are kept.
     """
+    expansions = [one.with_cells(one.own_cells) if one.own_cells else one for one in expansions]
     if not patterns:
         return list(expansions)
     known = dict.fromkeys(cell for expansion in expansions for cell in expansion.cells)
@@ -114,9 +118,4 @@ def filter_cells(expansions: Sequence[ExpandedTable], patterns: Sequence[str]) -
         if not (matches := fnmatch.filter(known, pattern)):
             raise ConfigError(f"--cell: {unknown_name_message(pattern, known, 'cell')}")
         kept.update(matches)
-    return [filtered for expansion in expansions if (filtered := _with_cells(expansion, kept)).cells]
-
-
-def _with_cells(expansion: ExpandedTable, cells: set[str]) -> ExpandedTable:
-    replicates = tuple(replicate for replicate in expansion.replicates if replicate.cell in cells)
-    return replace(expansion, cells=tuple(cell for cell in expansion.cells if cell in cells), replicates=replicates)
+    return [filtered for expansion in expansions if (filtered := expansion.with_cells(kept)).cells]

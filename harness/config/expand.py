@@ -8,13 +8,15 @@ from dataclasses import replace
 from harness.config.cell_specs import ExpansionContext, build_encoder, build_evaluation
 from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_cells, untrained_cell
 from harness.config.expanded_table import CellReplicate, ExpandedTable, list_shortcuts
+from harness.config.experiment_files import read_experiment_file
+from harness.config.own_rows import OwnRows, list_own_cells, read_own_rows, repeat_cell
 from harness.config.profile import read_profile_chain
 from harness.config.search_state import read_stopped_trainings
 from harness.config.shortcuts import apply_shortcuts
 from harness.config.sweep_file import SweepDocument, read_sweep, sweep_file_path
 from harness.config.sweep_labels import name_rows, read_row_values
 from harness.config.sweep_table import read_table_or_sweep
-from harness.config.table_file import TableFile
+from harness.config.table_file import TableFile, read_table_file
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -31,7 +33,7 @@ def expand_table(
     """Return all runs that a table needs, at the scale that a profile defines.
 
     Args:
-        table: the id of the table, such as `5b`, or the name of a sweep.
+        table: the id of the table, such as `5b` or `3-with-dinov2-small`, or the name of a sweep.
         profile: the name of the profile.
         seeds: the number of seeds to use. The seeds that the table declares come first, and further seeds are added if
             more are requested. By default, all declared seeds are used.
@@ -39,6 +41,10 @@ def expand_table(
         also: additional seeds to use, besides those that are selected by `seeds`.
 
     """
+    if own := read_own_rows(table):
+        expansion = expand_table_file(*read_table_file(own.table), profile, seeds, cell, also, own)
+        replicates = tuple(replace(replicate, table=table) for replicate in expansion.replicates)
+        return replace(expansion, table=table, replicates=replicates)
     expansion = expand_table_file(*read_table_or_sweep(table), profile, seeds, cell, also)
     if not expansion.is_sweep:
         return expansion
@@ -54,24 +60,31 @@ def expand_table_file(
     seeds: int | None = None,
     cell: str | None = None,
     also: Collection[int] = (),
+    own: OwnRows | None = None,
 ) -> ExpandedTable:
-    """Return all runs of a table whose declaration has been read; the other arguments are those of `expand_table`."""
+    """Return all runs of a table whose declaration has been read, and of the rows `own` that a user has added to it.
+
+    The other arguments are those of `expand_table`.
+    """
     context = ExpansionContext(table, document, read_profile_chain(profile))
     selected_seeds = tuple(dict.fromkeys((*_select_seeds(context.table, seeds), *sorted(also))))
-    cells = list(list_cells(context.table, context.document))
-    if cell is not None:
-        cell_ids = [declared_cell.name for declared_cell in cells]
-        if cell not in cell_ids:
-            raise ConfigError(f"table {table.table}: {unknown_name_message(cell, cell_ids, 'cell')}")
-        cells = [cells[cell_ids.index(cell)]]
+    declared = {declared_cell.name: declared_cell for declared_cell in list_cells(context.table, context.document)}
+    own_cells = list_own_cells(own, table, list(declared)) if own else {}
+    declared |= {name: declared[own_cell.repeats] for name, own_cell in own_cells.items()}
+    if cell is not None and cell not in declared:
+        raise ConfigError(f"table {table.table}: {unknown_name_message(cell, list(declared), 'cell')}")
+    names = list(declared) if cell is None else [cell]
+    cells = [declared[name] for name in names]
     profile_file, profile_document = context.profiles[0]
     replicates, forgone = list[CellReplicate](), list[CellReplicate]()
-    for declared_cell in cells:
-        shortened = apply_shortcuts(declared_cell, table, profile_file.shortcuts, profile_document, seeds is not None)
+    for name in names:
+        whole = declared[name]
+        shortened = apply_shortcuts(whole, table, profile_file.shortcuts, profile_document, seeds is not None)
+        if name in own_cells:  # it is renamed only now, so that it takes the shortcuts of the cell that it repeats
+            whole, shortened = (repeat_cell(of_byol, name, own_cells[name]) for of_byol in (whole, shortened))
         replicates += _expand_cell(shortened, selected_seeds, context)
         if shortened.shortcut:
-            forgone += _expand_cell(declared_cell, selected_seeds, context)
-    names = [declared_cell.name for declared_cell in cells]
+            forgone += _expand_cell(whole, selected_seeds, context)
     needs_baseline = not any(declared_cell.untrained for declared_cell in cells) and not all(
         declared_cell.imported for declared_cell in cells
     )
@@ -96,12 +109,20 @@ def expand_table_file(
         profile_file.tuned_on,
         note,
         forgone=tuple(forgone),
+        own_cells=own_cells,
     )
 
 
 def declared_cell_ids(table: str) -> tuple[str, ...]:
     """Return the ids of a table's cells, in the order in which its file declares them."""
     return tuple(cell.name for cell in list_cells(*read_table_or_sweep(table)))
+
+
+def needs_feature_maps(table: str) -> bool:
+    """Return whether a table of the paper has a dense task, for which pooled features are not enough."""
+    names = {cell.evaluation_name for cell in list_cells(*read_table_file(table))} - {NO_EVALUATION}
+    kinds = (read_experiment_file("evaluations", name).data.get("kind") for name in names)
+    return any(kind in ("segmentation", "detection", "depth") for kind in kinds)
 
 
 def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionContext) -> Iterator[CellReplicate]:

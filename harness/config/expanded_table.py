@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from harness.config.own_rows import OwnCell
 from harness.config.table_file import EVALUATION_PREFIX
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.pretraining import PretrainSpec
@@ -106,6 +107,7 @@ class ExpandedTable:
         stopped_trainings: the keys of trainings that a search has stopped early, with their numbers of updates.
         forgone: the runs that the cells with a shortcut would have without it.
         row_names: of a sweep, what its table calls each cell.
+        own_cells: of a table with own rows, the cells of these rows; commands execute no others.
 
     """
 
@@ -121,6 +123,7 @@ class ExpandedTable:
     stopped_trainings: Mapping[str, int] = field(default_factory=dict)
     forgone: tuple[CellReplicate, ...] = ()
     row_names: Mapping[str, str] = field(default_factory=dict)
+    own_cells: Mapping[str, OwnCell] = field(default_factory=dict)
 
     @property
     def name(self) -> str:
@@ -140,6 +143,11 @@ class ExpandedTable:
         specs = {key: spec for replicate in needed for key, spec in replicate.specs.items()}
         runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
         return dict(sorted(runs, key=lambda run: not run[1].is_pretraining))
+
+    def with_cells(self, cells: Collection[str]) -> ExpandedTable:
+        """Return the table without all other cells."""
+        replicates = tuple(replicate for replicate in self.replicates if replicate.cell in cells)
+        return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), replicates=replicates)
 
     def without_shortcut(self, name: str) -> ExpandedTable:
         """Return the table in which the cells with this shortcut have the runs of the paper's protocol."""

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.method_file import read_method_settings
+from harness.config.own_rows import own_table_ids
 from harness.config.search_space import round_to_three_digits
 from harness.config.sweep_file import SweepFile, is_method_file, read_sweep, sweep_file_path, sweep_names
 from harness.config.table_file import EVALUATION_PREFIX, CellEntry, TableFile, read_table_file, table_ids
@@ -23,8 +24,8 @@ MAX_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
 
 
 def table_and_sweep_names() -> list[str]:
-    """Return the ids of the papers' tables for which runs are declared, followed by the names of all sweeps."""
-    return [*table_ids(), *sweep_names()]
+    """Return the ids of all tables for which runs are declared, followed by the names of all sweeps."""
+    return [*table_ids(), *own_table_ids(), *sweep_names()]
 
 
 def read_table_or_sweep(name: str) -> tuple[TableFile, YamlDocument]:

@@ -51,6 +51,8 @@ class TableFile:
         seeds_of: whether each seed gives a new pretraining (`subject`) or only a new evaluation (`evaluation`). With
             `seeds_of: subject`, every evaluation has seed 0. With `seeds_of: evaluation`, each cell has a single
             pretraining, which has seed 0.
+        own_cells: the cells of BYOL that `--encoder` repeats, the cheapest first, and the ids that they get. A `*` at
+            the end stands for the rest of an id, and `{own}` for the encoder. Empty if the table compares pretrainings.
 
     """
 
@@ -63,6 +65,7 @@ class TableFile:
     set: dict[str, Any] = field(default_factory=dict)
     values: Literal["paper", "profile"] = "paper"
     seeds_of: Literal["subject", "evaluation"] = "subject"
+    own_cells: dict[str, str] = field(default_factory=dict)
 
 
 def table_ids() -> list[str]:

@@ -51,6 +51,20 @@ class BoldRule:
     within: str | None = None
 
 
+@dataclass(frozen=True, kw_only=True)
+class OwnRowLabels:
+    """The labels of a row that repeats one of BYOL's with a user's encoder.
+
+    Attributes:
+        name_in: the label column that names the encoder.
+        keep: the label columns that describe the evaluation, and are therefore the same as in BYOL's row.
+
+    """
+
+    name_in: str = "method"
+    keep: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True)
 class NumberColumn:
     """A column of numbers, with its headings from top to bottom."""
@@ -93,6 +107,7 @@ class TableLayout:
     merged: tuple[str, ...] = ()
     settings: dict[str, str] = field(default_factory=dict)
     bold: BoldRule = BoldRule()
+    own_row: OwnRowLabels = OwnRowLabels()
     quoted: tuple[str, ...] = ()
     citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
     # whether this is a table of the papers, and not the table of a sweep
@@ -111,6 +126,10 @@ class TableLayout:
     @property
     def title(self) -> str:
         return f"Table {self.table}"
+
+    def is_version_of(self, tables: Collection[str]) -> bool:
+        """Return whether this is one of these tables, with or without own rows."""
+        return self.table in tables
 
     def with_sorted_rows(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
         """Return the layout with the rows in their final order, which may depend on the results.

@@ -15,7 +15,12 @@ from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cel
 from harness.reporting.tables.aggregate import CellNumber, NumberStatus, aggregate_seeds
 from harness.reporting.tables.collect import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.reporting.tables.equivalence import Verdict, judge_equivalence
-from harness.reporting.tables.replacements import describe_scale, group_equal_cells, notable_replacements
+from harness.reporting.tables.replacements import (
+    describe_evaluation_scale,
+    describe_scale,
+    group_equal_cells,
+    notable_replacements,
+)
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
@@ -80,7 +85,7 @@ def build_table(
             dict.fromkeys(replicate.cell for replicate in replicates if replicate.subject.is_imported)
         ),
         used_values=_used_values(layout, replicates),
-        scale_note=describe_scale(replicates),
+        scale_note=describe_scale(replicates) or (describe_evaluation_scale(replicates) if layout.has_paper else ""),
         replaced=notable_replacements(replicates),
         same_run_cells=group_equal_cells(
             {cell: tuple(result.evaluation_key for result in seed_results) for cell, seed_results in collected.items()}

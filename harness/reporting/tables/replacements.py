@@ -70,6 +70,15 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
     return [tuple(cells) for identity, cells in groups.items() if identity and len(cells) > 1]
 
 
+def describe_evaluation_scale(replicates: Sequence[CellReplicate]) -> str:
+    """Say how evaluations differ from the paper's, where no pretraining tells the scale; return "" if they do not."""
+    replaced = [setting for replicate in replicates for setting in replicate.replaced]
+    datasets = list(dict.fromkeys(str(one.here) for one in replaced if one.setting == "evaluate.data.dataset"))
+    if datasets:
+        return f"evaluated on {datasets[0]}" + (f" and {len(datasets) - 1} more" if datasets[1:] else "")
+    return "evaluated with other settings than in the paper" if replaced else ""
+
+
 def describe_scale(replicates: Sequence[CellReplicate]) -> str:
     """Describe the data and epochs with which the runs of a table are trained; return "" if all is as in the paper.
 

@@ -1,0 +1,201 @@
+"""Test `--encoder`, which repeats BYOL's row in a copy of a table of the paper."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+import harness
+from harness.cli import main, parse_arguments
+from harness.commands import encoders, planning, run
+from harness.commands.arguments import EncoderChoice
+from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.rendering import read_layouts, report_folder
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
+from harness.config.expand import expand_table
+from harness.config.own_rows import OwnRows, own_table_folder, own_table_ids, read_own_rows, save_own_rows
+from harness.data.preparation import inventory
+from harness.planning.plan import Plan
+from harness.planning.site import Site, read_site
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.tracking.record import Record
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.foreign_encoders import write_python_encoder
+
+# the number of cells that one encoder of BYOL has in each table
+OWN_CELLS = {"1a": 1, "1b": 1, "2a": 2, "2b": 2, "3": 24, "4a": 2, "4b": 1, "7": 4, "8": 1, "11": 2, "12": 1, "13": 13}
+OWN_CELLS |= {"detection": 3, "fractions": 7, "fractions_encoders": 6}
+Finish = Callable[[str, str, str, dict[str, float]], str]
+
+
+@pytest.fixture(autouse=True)
+def _imported(own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
+    """Import two encoders, one of them under the name of a cell of the paper."""
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+    for size, name in (("tiny", "mine"), ("small", "byol")):
+        assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl"), "--as", name]) == 0
+    capfd.readouterr()
+
+
+@pytest.fixture
+def finish(write: Callable[..., Record]) -> Finish:
+    """Return a function that records the results of a cell's evaluation in the home, and returns its key."""
+
+    def record(table: str, profile: str, cell: str, results: dict[str, float]) -> str:
+        (replicate,) = expand_table(table, profile, cell=cell).replicates
+        read_site().runs.write(write(replicate.evaluation, "done", results=results))
+        return replicate.evaluation_key
+
+    return record
+
+
+def _add_row(table: str, *choices: EncoderChoice) -> str:
+    (name,) = name_tables_with_encoders([table], choices or [EncoderChoice("mine")], "laptop")
+    return name.removeprefix("table")
+
+
+@pytest.mark.parametrize("table", OWN_CELLS)
+def test_an_own_row_has_the_protocol_of_byols_row(table: str) -> None:
+    """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
+    selection = parse_table_names([_add_row(table, EncoderChoice("byol"))])
+    (whole,) = expand_tables(selection, "imagenet", None)
+    (chosen,) = filter_cells([whole], ())
+    assert len(chosen.cells) == OWN_CELLS[table]
+    assert not any(spec.is_pretraining for spec in chosen.runs().values())
+    protocols = {(replicate.cell, replicate.seed): replicate.evaluation_config for replicate in whole.replicates}
+    for replicate in chosen.replicates:
+        assert replicate.subject.is_imported
+        assert replicate.evaluation_config == protocols[whole.own_cells[replicate.cell].repeats, replicate.seed]
+    (layout,) = read_layouts(selection, [whole]).values()
+    shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
+    assert [shown.count(cell) for cell in chosen.cells] == [1] * OWN_CELLS[table]
+    assert all(key in (*layout.columns, "cell", "cells") for row in layout.rows for key in row)
+    assert not layout.paper.keys() & set(chosen.cells)
+
+
+def test_an_own_row_takes_the_shortcuts_of_byols_row() -> None:
+    (replicate,) = expand_table(_add_row("3"), "imagenet-cheap", cell="finetune_own.mine_dtd").replicates
+    assert (replicate.shortcut, len(replicate.candidates)) == ("smaller transfer grids", 8)
+
+
+def test_the_row_stands_beside_the_papers_in_files_of_its_own(
+    finish: Finish, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """Check numbers, labels and formats, and that a number equal to the paper's gets a verdict only in BYOL's row."""
+    table = _add_row("1a", EncoderChoice("mine"), EncoderChoice("byol"))
+    scores = {"linear_imagenet.top1": 74.3, "linear_imagenet.top5": 91.6}
+    key = finish(table, "imagenet", "own.mine", scores)
+    finish("1a", "imagenet", "byol", scores)
+    options = ["--encoder", "mine", "--label", "Mine & co", "--encoder", "byol", "--label", "SimCLR"]
+    assert main(["report", "1a", *options, "--profile", "imagenet"]) == 0
+    said = capfd.readouterr().out
+    assert "**Table 1a with Mine & co and SimCLR (byol).**" in said
+    assert not list(report_folder("imagenet").glob("*"))
+    folder = own_table_folder(table) / "imagenet"
+    rows = pd.read_csv(folder / f"table{table}.csv").query("metric == 'linear_imagenet.top1'").set_index("cell")
+    assert rows["ours"].dropna().to_dict() == {"byol": 74.3, "own.mine": 74.3}
+    assert rows.loc[["simclr", "byol"], "paper"].tolist() == [69.3, 74.3]
+    assert rows.loc[["own.mine", "own.byol"], ["paper", "delta", "verdict"]].isna().all(axis=None)
+    assert rows["verdict"].dropna().index.tolist() == ["byol"]
+    assert rows.loc[["simclr", "own.byol"], "status"].tolist() == ["quoted", "pending"]
+    assert "claims" not in (folder / f"table{table}.notes.md").read_text()
+    assert r"Mine \& co" in (folder / f"table{table}.tex").read_text()
+    page = (folder / "index.html").read_text()
+    assert f'data-cell="{table}:own.mine"' in page
+    assert key in page
+    assert main(["explain", f"table{table}:own.mine", "--profile", "imagenet", "--json"]) == 0
+    assert json.loads(capfd.readouterr().out)["seeds"][0]["runs"]["evaluation"]["key"] == key
+    frame = harness.results("1a", profile="imagenet", encoder="mine").set_index("cell")
+    assert frame["linear_imagenet.top1"]["own.mine"] == 74.3
+
+
+def test_with_one_dataset_its_cells_run_cheapest_first(
+    finish: Finish, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """Check the way of a user who has only Caltech-101 to a number beside the paper's 94.2."""
+    find, executed = inventory.find_missing_datasets, list[str]()
+    monkeypatch.setattr(inventory, "find_missing_datasets", lambda names, at: find({*names} - {"caltech101"}, at))
+    monkeypatch.setattr(inventory, "require_image_lists", lambda *_: None)
+
+    def execute(plan: Plan, _site: Site, _started: float) -> None:
+        executed.extend(dict.fromkeys(planned.cells[0].partition(":")[2] for planned in plan.missing))
+        finish("3-with-mine", "imagenet", executed[0], {"transfer.mean_per_class": 91.2})
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(run, "_execute_missing", execute)
+    main(["run", "3", "--encoder", "mine", "--profile", "imagenet"])
+    assert executed == ["linear_own.mine_caltech101", "finetune_own.mine_caltech101"]
+    advised = capfd.readouterr().out.rpartition("Only the cheap ones: `harness ")[2].partition("`")[0]
+    assert main(shlex.split(advised)) == 1
+    said = capfd.readouterr().out
+    assert "Linear evaluation, mine: Caltech-101 91.2 (BYOL in the paper: 94.2)" in said
+    assert "harness prepare food101" in said
+    assert "harness prepare imagenet" not in said
+    rows = [line.split("|")[2].strip() for line in said.splitlines() if line.startswith("| ")]
+    assert [number for number, method in enumerate(rows[2:]) if method == "mine"] == [4, 10]
+
+
+def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.CaptureFixture[str]) -> None:
+    """Check that no number passes for ImageNet's although no pretraining tells the scale."""
+    finish(_add_row("1a"), "cifar10", "own.mine", {"linear_imagenet.top1": 80.0})
+    assert main(["report", "1a", "--encoder", "mine", "--profile", "cifar10"]) == 0
+    assert "Ours: evaluated on cifar10" in capfd.readouterr().out
+    assert main(["plan", "3", "--encoder", "mine"]) == 0
+    advice = capfd.readouterr().out.splitlines()[-1]
+    assert "generated stand-ins" in advice
+    assert advice.endswith("`harness run table3-with-mine --profile imagenet --cell 'linear_*'`")
+
+
+def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat"]) == 0
+    capfd.readouterr()
+    assert main(["status", "5b", "4b", "1a", "--encoder", "flat", "--encoder", "mine", "--json"]) == 0
+    said, warned = capfd.readouterr()
+    assert [line["run"] for line in json.loads(said)] == [
+        "depth table4b-with-mine:own.mine seed 0",
+        "linear table1a-with-flat-and-mine:own.flat seed 0",
+        "linear table1a-with-flat-and-mine:own.mine seed 0",
+    ]
+    ablation, dense = warned.splitlines()
+    assert "adds no row to table 5b" in ablation
+    assert "no row for flat in table 4b" in dense
+    for table in ("5b", "4b"):
+        assert main(["plan", table, "--encoder", "flat"]) == 2
+        assert len(capfd.readouterr().err.splitlines()) == 1
+    assert own_table_ids() == ["1a-with-flat-and-mine", "4b-with-mine"]
+
+
+@pytest.mark.parametrize("words", [["--label", "A"], ["--encoder", "mine", "--label", "\x1b[2J"]])
+def test_a_wrong_label_is_refused(words: list[str], capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["plan", "1a", *words]) == 2
+    assert "--label" in capfd.readouterr().err
+
+
+def test_a_table_keeps_its_id_and_labels_and_shares_them_with_no_other() -> None:
+    first = OwnRows(table="3", encoders={"a.b": "a.b", "c": "c"})
+    table = save_own_rows(first, {"c": "Third"})
+    assert save_own_rows(replace(first, encoders={"c": "c", "a.b": "a.b"}), {}) == table
+    assert save_own_rows(replace(first, encoders={"a_b": "a_b", "c": "c"}), {}) != table
+    assert read_own_rows(table) == replace(first, encoders={"a.b": "a.b", "c": "Third"})
+
+
+def test_gc_and_export_results_know_the_runs_of_own_rows(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the list of runs that `gc --runs` spares and `export-results` writes."""
+    monkeypatch.setattr(planning, "table_ids", list)  # planning all tables takes seconds
+    key = finish(_add_row("1a"), "laptop", "own.mine", {"linear_imagenet.top1": 80.0})
+    assert main(["report", "1a", "--encoder", "mine"]) == 0
+    assert any(key in plan.specs for plan in planning.plan_all_tables(read_site()))
+
+
+@pytest.mark.parametrize("target", ["table3", "plan-table3", "rehearse-table3", "report-table3", "status", "doctor"])
+def test_make_passes_encoders_and_label(target: str) -> None:
+    command = ["make", "-sn", "-o", ".venv/ready", target, "ENCODER=a/b epoch=9.ckpt", "LABEL=Jo's net"]
+    typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
+    assert parse_arguments(shlex.split(typed)[1:]).encoder == [("a/b", None), ("epoch=9.ckpt", "Jo's net")]
