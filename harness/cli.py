@@ -49,7 +49,7 @@ VERB_GROUPS = {
         "search": Verb(
             "look for the best values of settings", "byol_r50_300ep --over optimizer.base_lr=log:0.02:2 --trials 12"
         ),
-        "evaluate": Verb("evaluate and compare imported encoders", "resnet50.pth --profile imagenet"),
+        "evaluate": Verb("evaluate and compare any encoders", "timm/resnet50.tv_in1k --profile imagenet"),
     },
     "Look at runs": {
         "status": Verb("show what is running and what was made last; with a name, every run", "table5b"),

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from argparse import ArgumentParser
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from harness.commands.addresses import resolve_cell, resolve_run_key, suggest_missing_run, warn_if_outdated
+from harness.commands.addresses import resolve_cell, suggest_missing_run, warn_if_outdated
 from harness.commands.arguments import add_profile, positive_int
-from harness.commands.encoders import resolve_encoder
+from harness.commands.encoders import ENCODER_HELP, find_own_run, names_own_run, resolve_encoder
 from harness.commands.output import pluralize, print_line
-from harness.config.experiment_files import experiment_file_names
 from harness.core.errors import ConfigError
 from harness.data.raw_files.class_folders import list_image_names
 from harness.evaluation.embedding_file import require_writable_format
@@ -23,15 +21,10 @@ from harness.tracking.spec_file import read_spec
 if TYPE_CHECKING:
     from harness.evaluation.embedding import Embedder
 
-# the beginning of a run key, or a cell; a colon also follows a Python file, or precedes a name on a hub
-RUN_ADDRESS = re.compile(r"[0-9a-f]+|[^/:]+(?<!\.py):[^/]*")
-
 
 def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
-    parser.add_argument(
-        "encoder", metavar="ENCODER", help="a cell such as table5b:byol, a run key, or whatever `harness import` takes"
-    )
+    parser.add_argument("encoder", metavar="ENCODER", help=ENCODER_HELP)
     parser.add_argument("folder", type=Path, metavar="FOLDER", help="the images, which may be in subfolders")
     parser.add_argument("--out", type=Path, required=True, metavar="FILE", help="a .parquet or .npz file")
     parser.add_argument("--image-size", type=positive_int, metavar="PIXELS", help="default: the encoder's own size")
@@ -69,8 +62,8 @@ def load_embedder(word: str, profile: str, image_size: int | None, size_example:
     from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
 
     runs = read_site().runs
-    if RUN_ADDRESS.fullmatch(word) and word not in experiment_file_names("imported") and not Path(word).exists():
-        key = resolve_run_key(word, profile, runs)
+    if names_own_run(word):
+        key = find_own_run(word, profile)
         own_size = resolve_cell(word, profile).replicates[0].pretraining_size if ":" in word else None
     else:
         named = resolve_encoder(word, profile)

@@ -24,7 +24,7 @@ from harness.core.errors import ConfigError, UserError
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
-from harness.interop.model_folders import is_model_folder, list_model_files
+from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
 from harness.planning.site import read_site
 from harness.specs.base import EncoderSpec, subject_key
 from harness.specs.imported import ImportedEncoderSpec
@@ -38,7 +38,7 @@ ENCODER_HELP = (
     "cell such as table5b:byol, a sweep, or a name from `harness import --as`"
 )
 LIBRARY_BYTES = 1_500_000_000  # the memory that timm or transformers may need themselves, and for two images
-_RUN_KEY = re.compile(r"[0-9a-f]{4,16}")
+_RUN_KEY = re.compile(r"[0-9a-f]{1,16}")
 
 
 class NamedEncoder(NamedTuple):
@@ -96,7 +96,7 @@ def find_own_run(word: str, profile: str) -> str:
 
 def import_word(word: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]) -> str:
     """Import what a word names now, and return the name of its description; without `name`, the home has it."""
-    path = Path(word).expanduser()
+    path = with_its_folder(Path(word))
     if names_own_run(word):
         return _import_own_run(word, name, profile, options, say)
     if os.path.exists(path) or os.path.exists(f"{path}.index"):
@@ -142,7 +142,7 @@ def _import_own_run(
     if isinstance(spec, ImportedEncoderSpec):
         described = (read_description(known) for known in experiment_file_names("imported"))
         size = next((known.image_size for known in described if known.spec == spec), None)
-        definition = b"" if spec.has_feature_maps else (runs.run_folder(key) / spec.definition_file).read_bytes()
+        definition = b"" if spec.has_feature_maps else (runs.attempt_folder(key) / spec.definition_file).read_bytes()
     copy = checked_encoders.copy_own_encoder(spec, state, options.image_size or size, definition)
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
     return importing.store_encoder(copy, source, name, word, runs, current_commit(), say)
@@ -166,7 +166,7 @@ def _find_note(word: str, profile: str) -> Path | None:
         warn_if_outdated(key, runs)
         record = runs.read(key)
         content: str | None = f"{key} {record.output if record else ''}"
-    elif os.path.exists(path := Path(word).expanduser()):
+    elif os.path.exists(path := with_its_folder(Path(word))):
         # a Python file may load its weights from anywhere
         content = None if path.suffix == ".py" else _content_sha256(path, word)
     else:
@@ -193,7 +193,7 @@ def _warn_if_source_changed(name: str, described: EncoderDescription) -> None:
     """Tell the user if the file from which a name was imported holds something else now."""
     word = str(described.source.get("word", ""))
     with suppress(UserError):  # the encoder does not need its source any more
-        if word and _content_sha256(Path(word).expanduser(), word) not in (None, described.source.get("sha256")):
+        if word and _content_sha256(with_its_folder(Path(word)), word) not in (None, described.source.get("sha256")):
             print_warning(f"{word} has changed since it was imported; {name} means the old weights, {word} the new")
 
 

@@ -78,11 +78,14 @@ def sweep(**arguments: Any) -> int:
         declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
     else:
         declared, document = compose_sweep(fields, options.name)
-    if not known:
-        declared = _import_encoders(declared, document.path.parent, options.profile)
+    declared = _import_encoders(declared, document.path.parent, options.profile)
     if options.write is not None:
         return _write_declaration(_relabel(SweepDraft(declared, document, None), options), options.write, options)
-    return plan_or_run(open_sweep(options.what) if known else draft_sweep(declared, document), options, run_sweep)
+    if known:
+        draft = replace(open_sweep(options.what), declared=replace(declared, sweep=options.what))
+    else:
+        draft = draft_sweep(declared, document)
+    return plan_or_run(draft, options, run_sweep)
 
 
 def _import_encoders(declared: SweepFile, folder: Path, profile: str) -> SweepFile:
@@ -98,12 +101,14 @@ def _import_encoders(declared: SweepFile, folder: Path, profile: str) -> SweepFi
 def plan_or_run(draft: SweepDraft, options: SweepOptions, finish: Callable[[str, str], int]) -> int:
     """Plan and save a sweep, and call `finish(name, profile)`, which executes its missing runs.
 
-    With `options.plan`, only print the runs, and write nothing.
+    With `options.plan`, only print the runs, and write nothing; encoders have been imported before.
     """
     draft = _relabel(draft, options)
     if options.plan:
         plan(names=[], profile=options.profile, draft=draft.expand(options.profile))
-        print_line(f"nothing was written; without --plan, {draft.describe()}")
+        print_line(
+            f"nothing was written{' but imports' * bool(draft.declared.encoders)}; without --plan, {draft.describe()}"
+        )
         return 0
     return finish(plan_and_save(draft, options.profile), options.profile)
 

@@ -45,7 +45,7 @@ def build_encoder(runs: RunsFolder, key: str) -> Encoder:
         return ResNet(*spec.architecture)
     if spec.has_feature_maps:
         return build_imported_encoder(spec.encoder, spec.width, EncoderConventions.of(spec), spec.norm)
-    path = runs.run_folder(key) / spec.definition_file
+    path = runs.attempt_folder(key) / spec.definition_file
     definition = path.read_bytes() if path.is_file() else b""
     if hashlib.sha256(definition).hexdigest() != spec.definition_sha256:
         raise DataError(f"{path} is missing, or has changed since it was written", _IMPORT_AGAIN)

@@ -105,7 +105,7 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     if isinstance(spec, ImportedEncoderSpec):
         conventions = EncoderConventions.of(spec)
         if not spec.has_feature_maps:
-            definition = (runs.run_folder(key) / spec.definition_file).read_text(encoding="utf-8")
+            definition = (runs.attempt_folder(key) / spec.definition_file).read_text(encoding="utf-8")
             built_by = {"library": spec.library, "definition": definition}
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {

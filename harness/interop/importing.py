@@ -81,7 +81,7 @@ def store_encoder(
         check_name_is_free(name, spec)
     key = write_spec(runs, spec)
     if encoder.definition:
-        write_durably(runs.run_folder(key) / spec.definition_file, lambda file: file.write(encoder.definition))
+        write_durably(runs.attempt_folder(key) / spec.definition_file, lambda file: file.write(encoder.definition))
     save_tensors(runs.attempt_folder(key) / "encoder.safetensors", encoder.state)
     record = Record(
         key=key,

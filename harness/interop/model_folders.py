@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal
@@ -24,6 +25,16 @@ MAX_JSON_BYTES = 20_000_000  # a configuration may name the 21,843 classes of Im
 def is_model_folder(path: Path) -> bool:
     """Return whether a path is a folder in which timm or transformers has saved a model."""
     return (path / CONFIG_FILE).is_file()
+
+
+def with_its_folder(path: Path) -> Path:
+    """Return the folder of a model for the file of its weights, which does not say how to build it; else `path`."""
+    with suppress(ConfigError):  # the files beside it may be those of any other project
+        if path.name in WEIGHTS_FILES and list_weights_files(path.parent, "") == [path]:
+            config = read_json_object(path.parent / CONFIG_FILE, "")
+            if {"architecture", "model_type"} & config.keys():
+                return path.parent
+    return path
 
 
 def read_json_object(path: Path, word: str) -> dict[str, Any]:

@@ -9,6 +9,7 @@ neither time nor memory, and no longer reads the older format.
 from __future__ import annotations
 
 import io
+import json
 import mmap
 import re
 import zipfile
@@ -218,10 +219,11 @@ def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]
         with safe_open(path, "pt") as file:
             tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
             metadata = file.metadata() or {}
-            return tensors, from_dict(
-                EncoderConventions, {k: v for k, v in metadata.items() if k in ("padding", "inputs")}
-            )
-    except StructureError as error:
+            stated = {name: metadata[name] for name in ("padding", "inputs") if name in metadata}
+            if stated.get("inputs") == "normalised":  # only `harness export` writes this, and the numbers as JSON
+                stated |= {name: json.loads(metadata[name]) for name in ("mean", "std") if name in metadata}
+            return tensors, from_dict(EncoderConventions, stated)
+    except (StructureError, RecursionError, json.JSONDecodeError) as error:
         raise ConfigError(f"{path}: its metadata: {error}") from None
     except SafetensorError as error:
         raise ConfigError(f"{path} is truncated or not a safetensors file ({error}); fetch it again") from None

@@ -76,11 +76,12 @@ def test_released_encoders_stand_beside_their_published_results(
     assert "stand-in data, not comparable with the published numbers" in said
     rows = pd.read_csv(sweep_folder("released") / "laptop" / "released.csv").set_index(["metric", "cell"])
     tested = rows.loc["linear_imagenet.top1"]
-    assert tested["paper"].dropna().to_dict() == {"pretrain_res50x1": 74.3}
-    assert tested["ours"]["pretrain_res50x1"] == pytest.approx(ours)
+    assert replicate.cell.startswith("pretrain_res50x1-")
+    assert tested["paper"].dropna().to_dict() == {replicate.cell: 74.3}
+    assert tested["ours"][replicate.cell] == pytest.approx(ours)
 
     for number, changed in enumerate((["--set", "evaluate.epochs=3"], ["--evaluate", "knn_imagenet"])):
-        declare(["evaluate", "pretrain_res50x1", *changed, "--name", f"changed{number}"])
+        declare(["evaluate", files[0], *changed, "--name", f"changed{number}"])
         assert main(["report", f"changed{number}"]) == 0
         assert "74.3" not in capfd.readouterr().out
 

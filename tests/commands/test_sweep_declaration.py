@@ -16,6 +16,7 @@ from tests.support.runs.own_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
 
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
+RELEASED = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
 SEARCH = ["search", "byol_r50_300ep", "--name", "mine", "--over", "optimizer.base_lr=log:0.1:1"]
 TAU = "--grid=objective.tau_base="
 
@@ -51,7 +52,7 @@ def last_opening(capsys: pytest.CaptureFixture[str]) -> str:
         ([*SWEEP, "--method", "one/loss.py"], [*SWEEP, "--method", "other/loss.py"]),
         ([*SWEEP, f"{TAU}0.9"], [*SWEEP, f"{TAU}0.9,0.99"]),
         ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3", "--budget-hours", "9"]),
-        (None, ["evaluate", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")]),
+        (["evaluate", RELEASED], ["evaluate", RELEASED, "--evaluate", "knn_imagenet"]),
     ],
 )
 def test_a_plan_writes_nothing(

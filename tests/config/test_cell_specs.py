@@ -81,7 +81,7 @@ def test_another_size_is_said(
 
 
 def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check the notes for DeepMind's format (224 px), for an export of this harness (16 px), and for a state dict."""
+    """Check the notes for DeepMind's format (224 px), an export of ours (16 px), and a state dict (224 px)."""
     (tmp_path / "golden").mkdir()
     golden = RunsFolder(checkout_with_golden_home(tmp_path / "golden").home / "runs")
     export_encoder("7dca3ae631a2603c", "safetensors", tmp_path / "ours.safetensors", golden, print)
@@ -93,7 +93,7 @@ def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys
     write_sweep(encoders=list(files))
     assert evaluated_sizes() == evaluated_sizes("imagenet") == [224, 16, 224]
     write_sweep(encoders=list(files), set={"evaluate.data.image_size": 32})
-    said = ["224 px, but evaluated at 32 px: released.", "16 px, but evaluated at 32 px: ours."]
+    said = ["224 px, but evaluated at 32 px: released and plain.", "16 px, but evaluated at 32 px: ours."]
     assert size_notes(capsys) == said * 2
 
 
@@ -130,5 +130,6 @@ def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[
 
 def test_imported_encoders_have_no_pretraining_to_change(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that `data.image_size` without `evaluate.` is refused, because it would not change the evaluation."""
+    describe_import("theirs", 32)
     assert main(["evaluate", "theirs", "--set", "data.image_size=32", "--plan"]) == 2
     assert "settings of the evaluation begin with `evaluate.`" in capsys.readouterr().err

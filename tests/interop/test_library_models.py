@@ -1,0 +1,231 @@
+"""Check that imported models of timm, transformers and Python files give the features of their own libraries."""
+
+from __future__ import annotations
+
+import copy
+import importlib
+import json
+import runpy
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from safetensors.torch import load_file, save_file
+from torch import Tensor
+from torchvision.transforms.functional import normalize
+
+from harness.config.encoder_descriptions import read_description
+from harness.config.experiment_files import experiment_file_names
+from harness.core.errors import ConfigError, DataError
+from harness.execution.encoders import build_encoder, load_encoder
+from harness.interop.import_options import ImportOptions
+from harness.interop.importing import import_encoder
+from harness.models.resnet import ResNet
+from harness.planning.site import Site
+from harness.specs.run_key import run_key
+from tests.support.foreign_encoders import (
+    HALF,
+    IMAGE_SIZE,
+    IMAGENET,
+    PYTHON_ENCODER,
+    TIMM_MODELS,
+    TRANSFORMERS_MODELS,
+    write_python_encoder,
+    write_timm_folder,
+    write_transformers_folder,
+)
+
+Import = Callable[..., tuple[str, list[str]]]
+FOLDER = Path("model")
+
+
+def assert_same_features(
+    here: Site, key: str, theirs: Callable[[Tensor], Tensor], normalisation: Mapping[str, Any], side: int = IMAGE_SIZE
+) -> None:
+    """Compare an imported encoder with a library's model, giving each the same pixels in its own normalisation."""
+    pixels = torch.rand(3, 3, side, side, generator=torch.Generator().manual_seed(1))
+    encoder = load_encoder(here.runs, key).eval()
+    with torch.no_grad():
+        expected = theirs(normalize(pixels, **normalisation))
+        torch.testing.assert_close(encoder(normalize(pixels, **IMAGENET)), expected, rtol=0, atol=1e-4)
+    assert encoder.features == expected.shape[1]
+
+
+def assert_usable_like_ours(here: Site, key: str) -> None:
+    """Check that an encoder takes another size, can be copied and trained, and can be built on the meta device."""
+    encoder = copy.deepcopy(load_encoder(here.runs, key)).train()
+    encoder(torch.randn(2, 3, 48, 48)).square().sum().backward()
+    without_gradient = [name for name, parameter in encoder.named_parameters() if parameter.grad is None]
+    assert all(name.endswith("mask_token") for name in without_gradient)
+    with torch.device("meta"):
+        assert build_encoder(here.runs, key).eval()(torch.empty(2, 3, 48, 48)).shape == (2, encoder.features)
+
+
+def change_config(**settings: object) -> None:
+    path = FOLDER / "config.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | settings))
+
+
+def pre_logits(model: Any) -> Callable[[Tensor], Tensor]:
+    return lambda images: model.forward_head(model.forward_features(images), pre_logits=True)
+
+
+@pytest.mark.parametrize("family", TIMM_MODELS)
+def test_features_are_timms(family: str, here: Site, imported: Import) -> None:
+    """Check the pooled pre-logits, that the model's size comes with it, and that only a plain ResNet becomes ours."""
+    model = write_timm_folder(FOLDER, family)
+    key, _ = imported(FOLDER)
+    assert_same_features(here, key, pre_logits(model), TIMM_MODELS[family][2])
+    assert_usable_like_ours(here, key)
+    assert read_description("theirs").image_size == IMAGE_SIZE
+    assert isinstance(load_encoder(here.runs, key), ResNet) == (family == "resnet")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("family", "theirs"),
+    [
+        ("resnet", lambda model, images: model.resnet(images).pooler_output.flatten(1)),
+        ("convnext", lambda model, images: model(images).pooler_output),
+        ("dinov2", lambda model, images: model(images).pooler_output),
+        ("vit", lambda model, images: model.vit(images).last_hidden_state[:, 0]),
+        ("clip", lambda model, images: model.vision_model(images).pooler_output),
+    ],
+)
+def test_features_are_those_of_transformers(family: str, theirs: Any, here: Site, imported: Import) -> None:
+    """Check each family; the ViT has no weights for a pooler, and CLIP has a tower for text."""
+    model = write_transformers_folder(FOLDER, family)
+    key, _ = imported(FOLDER)
+    assert_same_features(here, key, lambda images: theirs(model, images), TRANSFORMERS_MODELS[family][2])
+    assert_usable_like_ours(here, key)
+    assert read_description("theirs").image_size == IMAGE_SIZE
+    assert isinstance(load_encoder(here.runs, key), ResNet) == (family == "resnet")
+    change_config(transformers_version="0.1", attn_implementation="somebody/kernel")
+    assert imported(FOLDER, "again")[0] == key
+
+
+def test_a_network_that_only_has_the_tensors_of_a_resnet_stays_timms(here: Site, imported: Import) -> None:
+    """Check a ResNet with another activation, which the shapes of its tensors do not show."""
+    tensors, (architecture, arguments, _) = write_timm_folder(FOLDER, "resnet").state_dict(), TIMM_MODELS["resnet"]
+    change_config(model_args={**arguments, "act_layer": "silu"})
+    model = importlib.import_module("timm").create_model(architecture, num_classes=5, act_layer="silu", **arguments)
+    model.load_state_dict(tensors)
+    assert_same_features(here, imported(FOLDER)[0], pre_logits(model.eval()), IMAGENET)
+
+
+def test_a_resnet_keeps_its_own_mean(here: Site, imported: Import, exported: Callable[..., Path]) -> None:
+    """Check that options replace what a model says, are part of its key, and survive an export."""
+    model = write_timm_folder(FOLDER, "resnet")
+    import_encoder(FOLDER, "half", here.runs, "", print, ImportOptions(mean=(0.5,), std=HALF, image_size=40))
+    key = run_key(read_description("half").spec)
+    assert_same_features(here, key, pre_logits(model), {"mean": HALF, "std": HALF})
+    assert read_description("half").image_size == 40
+    assert imported(FOLDER)[0] != key
+    assert imported(exported(key, "safetensors", Path("out.safetensors")), "back")[0] == key
+
+
+def test_pickled_and_divided_weights_give_the_same_encoder(imported: Import) -> None:
+    """Check the other forms in which the hub holds weights."""
+    tensors = write_timm_folder(FOLDER, "vit").state_dict()
+    key, _ = imported(FOLDER)
+    (FOLDER / "model.safetensors").unlink()
+    torch.save(tensors, FOLDER / "pytorch_model.bin")
+    assert imported(FOLDER)[0] == key
+    (FOLDER / "pytorch_model.bin").unlink()
+    parts = {name: f"part{number % 2}.safetensors" for number, name in enumerate(tensors)}
+    for part in set(parts.values()):
+        save_file({name: tensors[name] for name in parts if parts[name] == part}, FOLDER / part)
+    (FOLDER / "model.safetensors.index.json").write_text(json.dumps({"weight_map": parts}))
+    assert imported(FOLDER)[0] == key
+
+
+def test_timm_loads_an_export(imported: Import, exported: Callable[..., Path]) -> None:
+    """Check that an export has the names of the library, without those of our wrapper."""
+    model: Any = write_timm_folder(FOLDER, "vit")
+    model.reset_classifier(0)
+    path = exported(imported(FOLDER)[0], "timm", Path("out.pth"))
+    torch.testing.assert_close(torch.load(path, weights_only=True), dict(model.state_dict()), rtol=0, atol=0)
+    assert json.loads(Path("out.pth.json").read_text())["mean"] == list(HALF)
+
+
+def test_a_python_file_needs_only_its_run_afterwards(here: Site, imported: Import) -> None:
+    """Check the weights and the mean of a file's encoder after its files are gone, and that its copy is verified."""
+    defined = runpy.run_path(str(write_python_encoder(Path("mine.py"))))
+    model = defined["build_encoder"]().eval()
+    torch.save(model.state_dict(), "weights.pt")
+    loads = "import torch\nMEAN = STD = 0.5\ndef load_weights(net): net.load_state_dict(torch.load('weights.pt'))\n"
+    key, _ = imported(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + loads))
+    for file in ("weights.pt", "mine.py"):
+        Path(file).unlink()
+    assert_same_features(here, key, model, {"mean": HALF, "std": HALF})
+    assert_usable_like_ours(here, key)
+    (here.runs.attempt_folder(key) / "network.py").write_text("raise SystemExit")
+    with pytest.raises(DataError, match=r"network\.py is missing, or has changed"):
+        load_encoder(here.runs, key)
+
+
+def assert_refused(here: Site, imported: Import, path: Path, message: str) -> None:
+    with pytest.raises(ConfigError, match=message) as raised:
+        imported(path)
+    assert "\n" not in str(raised.value)
+    assert not here.runs.path.exists()
+    assert not experiment_file_names("imported")
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        (PYTHON_ENCODER.replace(", nn.Flatten()", ""), r"returns the shape \(2, 12, 1, 1\) for 2 images"),
+        (PYTHON_ENCODER.replace("nn.ReLU()", "nn.Threshold(9, float('nan'))"), "returns NaN"),
+        (PYTHON_ENCODER.replace("Conv2d(3", "Conv2d(1"), "RuntimeError.*must take images of 32 px"),
+        (PYTHON_ENCODER + "STD = 0\n", "its std must be"),
+        (PYTHON_ENCODER + "def load_weights(net): net[1].eps = 1.0\n", "other features when it is built again"),
+        ("\nimport nothing_of_this_name\n", r"mine\.py:2: ModuleNotFoundError"),
+        ("def build_encoder(): return 1\n", "must return a torch.nn.Module, not int"),
+        ("", r"has no function build_encoder\(\)"),
+    ],
+)
+def test_python_files_that_are_refused(source: str, message: str, here: Site, imported: Import) -> None:
+    """Check that each mistake gives one sentence, and that nothing is stored."""
+    assert_refused(here, imported, write_python_encoder(Path("mine.py"), source), message)
+
+
+def change_weights(**changes: Tensor | None) -> None:
+    tensors = load_file(FOLDER / "model.safetensors") | changes
+    save_file({name: t.clone() for name, t in tensors.items() if t is not None}, FOLDER / "model.safetensors")
+
+
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        (lambda: change_config(auto_map={"AutoModel": "code.Model"}), "needs code from its repository"),
+        (lambda: change_config(architecture="hf-hub:some/model"), "unknown architecture"),
+        (lambda: change_config(architecture="vit_tiny_patch16_225"), "did you mean 'vit_tiny_patch16_224'"),
+        (lambda: change_config(model_args={"checkpoint_path": "x.pth"}), "would read another file"),
+        (lambda: change_config(pretrained_cfg=3), "AttributeError"),
+        (lambda: (FOLDER / "config.json").write_text("{"), "its config.json cannot be read"),
+        (lambda: (FOLDER / "config.json").write_text('{"model_type": "bert", "vocab_size": 9}'), "takes no images"),
+        ((FOLDER / "model.safetensors").unlink, "has no weights"),
+        (lambda: (file := FOLDER / "model.safetensors").write_bytes(file.read_bytes()[:-9]), "is truncated"),
+        (lambda: change_weights(cls_token=None), "lacks 1 of the tensors .* cls_token"),
+        (lambda: change_weights(extra=torch.ones(1)), "has the tensor extra"),
+        (lambda: change_weights(cls_token=torch.full((1, 1, 24), torch.nan)), "returns NaN"),
+    ],
+)
+def test_folders_that_are_refused(damage: Callable[[], object], message: str, here: Site, imported: Import) -> None:
+    """Check that each fault gives one sentence, and that nothing is stored."""
+    write_timm_folder(FOLDER, "vit")
+    damage()
+    assert_refused(here, imported, FOLDER, message)
+
+
+@pytest.mark.slow
+def test_transformers_never_fills_in_random_weights(here: Site, imported: Import) -> None:
+    """Check a model that lacks a tensor, which transformers itself would only warn of, and a model for text."""
+    write_transformers_folder(FOLDER, "dinov2")
+    change_weights(**{"embeddings.cls_token": None})
+    assert_refused(here, imported, FOLDER, "lacks 1 of the tensors of dinov2")
+    write_transformers_folder(Path("text"), "text")
+    assert_refused(here, imported, Path("text"), "is a bert model, which takes no images")
