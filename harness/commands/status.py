@@ -61,6 +61,7 @@ def status(
                     "state": line.status,
                     "share": line.fraction_done,
                     "eta_s": line.eta_s,
+                    "phase": line.phase,
                 }
                 for line in board
             ]

@@ -14,6 +14,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.depth_errors import DepthTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, score_only_candidate
+from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Method, Outputs
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
@@ -46,8 +47,10 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
 
     name = "depth"
 
-    def __init__(self, spec: DepthSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
-        self.spec = spec
+    def __init__(
+        self, spec: DepthSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+    ) -> None:
+        self.spec, self._meter = spec, meter or WorkMeter()
         self._dataset, self._device = dataset, ranks.device
         drawn = (spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed)
         frame = DepthTrainTransform(spec.frame, spec.crop, *drawn)
@@ -83,10 +86,12 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
         scenes, plan = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads), self.ranks.plan
         tally, network = DepthTally(self._device), self.network.eval()
         order = np.arange(plan.rank, len(scenes), plan.world)
+        self._meter.begin_phase(f"scores on {self.spec.data.test}", len(scenes))
         try:
             for frames in scenes.batches(order, SCORE_BATCH, DepthTestTransform(self.spec.frame, self.spec.crop)):
                 batch = DepthBatch.stack(frames, self._device)
                 tally.add(network(self._images(batch)), batch.depths)
+                self._meter.count_images(plan.world * len(frames))
         finally:
             scenes.close()
             network.train()

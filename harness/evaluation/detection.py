@@ -16,6 +16,7 @@ from harness.data.storage.targets import decode_boxes
 from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, score_only_candidate
+from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Method, Outputs
 from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
@@ -79,12 +80,14 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
 
     name = "detection"
 
-    def __init__(self, spec: DetectionSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(
+        self, spec: DetectionSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+    ) -> None:
         assert ranks.plan.statistics_batch == 1, "images must not share batch statistics"
         # images differ in size, and cuDNN would search for the fastest algorithm again for each new size
         torch.backends.cudnn.benchmark = False
         self.spec, self.device = spec, ranks.device
-        self._dataset = dataset
+        self._dataset, self._meter = dataset, meter or WorkMeter()
         feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, examples_to_device, ranks)
         torch.manual_seed(spec.seed)
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
@@ -138,11 +141,13 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         scenes = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
         tally = DetectionTally(len(scenes), MAX_DETECTIONS, self._dataset.classes, self.device)
         order = np.arange(plan.rank, len(scenes), plan.world)
+        self._meter.begin_phase(f"scores on {self.spec.data.test}", len(scenes))
         try:
             batches = scenes.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))
             for row, pixels, target in (example for batch in batches for example in batch):
                 (detections,) = network.detections([self._image(pixels)], [self.spec.test_edge])
                 tally.add(row, *detections, torch.from_numpy(decode_boxes(target)))
+                self._meter.count_images(plan.world)
         finally:
             scenes.close()
             network.train()

@@ -26,7 +26,7 @@ from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import largest_square_params
 from harness.data.raw_files.class_folders import list_image_names
 from harness.data.raw_files.images import decode_image
-from harness.evaluation.feature_cache import FEATURE_BATCH, float32_inference
+from harness.evaluation.frozen_encoder import LARGEST_BATCH, float32_inference
 from harness.models.encoder import Encoder
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
@@ -95,7 +95,7 @@ class Embedder(nn.Module):
         No batch has images of two groups, so that not even the rounding of a group's features depends on the others.
         """
         device = next(self.parameters()).device
-        network, batch_size = self.network, FEATURE_BATCH
+        network, batch_size = self.network, LARGEST_BATCH
         # one PIL image may be in the list twice, and two threads must not decode it at the same time
         images = (_to_path_or_pixels(image) for group in groups for image in group)
         with (

@@ -4,30 +4,40 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 
+import numpy as np
 import torch
 from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor
 
 from harness.core.atomic_write import write_durably
-from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import ViewParams, largest_square_params
-from harness.data.loading.batch import Integers, classifier_labels
-from harness.data.loading.loader import Loader
+from harness.data.loading.batch import Integers
 from harness.data.storage.prepared_dataset import Dataset
-from harness.models.resnet import ResNet
+from harness.evaluation.frozen_encoder import FrozenEncoder, images_per_batch, prepare_for_inference
+from harness.evaluation.scorer import Scorer
+from harness.evaluation.work_meter import WorkMeter
+from harness.models.encoder import Encoder
 from harness.models.tensor_files import tensors_sha256
+from harness.specs.base import Precision
+from harness.specs.evaluation_data import Crop
+from harness.training.compilation import CompileOptions
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
-from harness.training.loop import Diverged
+from harness.training.loop import Diverged, Stopped
+from harness.training.precision import HALF_DTYPES
 
 # version of the image preprocessing; increase it whenever a change of the code changes features
 PREPROCESSING_VERSION = 1
-FEATURE_BATCH = 256
+PART_INTERVAL_S = 30.0  # the features of an unfinished split are saved so often
+# Compilation takes minutes, in which a GPU is predicted to compute the features of about so many images without it.
+COMPILED_FROM_IMAGES = 200_000
+CHECKED_ROWS = 1 << 14  # features are checked in chunks, because ImageNet's fill a large part of a GPU
 
 
 class NonFiniteFeaturesError(Diverged):
@@ -43,7 +53,7 @@ class LabelledFeatures:
     """The features of a split's images, in the order of the split.
 
     Attributes:
-        values: Features in single precision, (N, D).
+        values: Features, (N, D); in single precision, unless the encoder computes with 16 bits.
         labels: The class of each image, (N,), or a flag for each image and class, (N, C).
 
     """
@@ -56,30 +66,57 @@ class LabelledFeatures:
         return LabelledFeatures(torch.cat([self.values, other.values]), torch.cat([self.labels, other.labels]))
 
 
+@dataclass(frozen=True, kw_only=True)
+class Extraction:
+    """How features are computed, and who watches; only `crop` and `precision` affect them.
+
+    Attributes:
+        stopping: Returns whether to save the features so far and raise Stopped; it is asked after every batch.
+        compile_options: None if the encoder is never compiled.
+
+    """
+
+    crop: Crop = "largest"
+    precision: Precision = "float32"
+    meter: WorkMeter = field(default_factory=WorkMeter)
+    stopping: Callable[[], bool] | None = None
+    compile_options: CompileOptions | None = None
+
+
 class FeatureCache:
     """The features that one encoder computes for one dataset, cached in `folder` with a file for each split.
 
     Features are computed from the centre of each image, with the encoder in eval mode. The name of a file contains a
     hash of the encoder's weights, the images and the preprocessing, so a change in any of these leads to a new file.
     How the encoder pads and scales its input is not part of the hash, because it is the same for all files in the
-    folder.
+    folder. Until a split is complete, each process saves its features in parts, from which any number of processes can
+    continue. Without a folder, nothing is saved.
     """
 
     def __init__(
         self,
-        folder: Path,
-        encoder: ResNet,
+        folder: Path | None,
+        encoder: Encoder,
         dataset: Dataset,
         image_size: int,
         ranks: Ranks,
         note: Callable[[str], None],
+        extraction: Extraction | None = None,
     ) -> None:
-        """Hash the encoder and move it to the device; `note` is called with a message if a cached file is unusable."""
-        self.dataset, self.device = dataset, ranks.device
+        """Hash the encoder; `note` is called with a message if a cached file is unusable."""
+        self._extraction = extraction or Extraction()
+        self.dataset, self.device, self.meter = dataset, ranks.device, self._extraction.meter
         self._folder, self._size, self._ranks, self._note = folder, image_size, ranks, note
-        self._encoder_sha256 = tensors_sha256(encoder.state_dict())
-        self._encoder = encoder.to(self.device).eval().requires_grad_(False)
+        self._encoder, self._encoder_sha256 = encoder, tensors_sha256(encoder.state_dict())
+        self.features = encoder.features
         self._loaded: dict[str, LabelledFeatures] = {}
+
+    def expect(self, splits: Sequence[str]) -> int:
+        """Tell the meter which splits will be needed, and return their number of images; no image is read."""
+        sizes = {split: len(self.dataset.positions(split)) for split in splits}
+        found = sum(size for split, size in sizes.items() if self._folder and self._path(split).exists())
+        self.meter.expect("images", sum(sizes.values()), found)
+        return sum(sizes.values())
 
     def prepare(self, split: str) -> None:
         """Make sure that the features of a split are on disk and in the memory of the first process.
@@ -87,26 +124,96 @@ class FeatureCache:
         Every process must call this method, because each computes the features of a part of the images. If a feature is
         not finite, every process raises NonFiniteFeaturesError.
         """
-        if not broadcast_from_rank0(lambda: self._load(split)):
-            computed = self._compute(split)
-            if world_and_rank()[1] == 0:
-                self._write(split, computed)
-            if not broadcast_from_rank0(lambda: self._load(split)):
-                raise OSError(f"{self._path(split)} cannot be read just after it was written; check the disk")
-        broken = broadcast_from_rank0(lambda: int((~torch.isfinite(self.read(split).values)).any(1).sum()))
-        if broken:
+        self._load_or_compute(split)
+        if broken := broadcast_from_rank0(lambda: _count_broken_rows(self.read(split).values)):
             raise NonFiniteFeaturesError(self._path(split), broken)
 
     def read(self, split: str) -> LabelledFeatures:
         """Return the features of a split, which `prepare` has loaded into the memory of the first process."""
         return self._loaded[split]
 
+    def take(self, split: str) -> LabelledFeatures:
+        """Return the features of a split in every process, and forget them, so that the caller may overwrite them."""
+        self._load_or_compute(split)
+        return self._sum_over_ranks(self._loaded.pop(split, None) or self._zeros(split))
+
+    def _load_or_compute(self, split: str) -> None:
+        if broadcast_from_rank0(lambda: split in self._loaded or self._load(split)):
+            return
+        computed = self._compute(split)
+        if world_and_rank()[1] == 0:
+            self._loaded[split] = computed
+            if self._folder is not None:
+                self._write(self._path(split), split, {"values": computed.values, "labels": computed.labels})
+                for part in self._find_parts(split):
+                    with suppress(FileNotFoundError):  # another run may have finished the same split
+                        part.unlink()
+
     def _load(self, split: str) -> bool:
         """Load the features of a split from the disk; return whether there was a valid file."""
-        cached = self._read_file(split)
+        cached = self._read_file(self._path(split), split) if self._folder else None
         if cached is not None:
-            self._loaded[split] = LabelledFeatures(cached.values.to(self.device), cached.labels.to(self.device))
+            self._loaded[split] = LabelledFeatures(cached["values"].to(self.device), cached["labels"].to(self.device))
         return cached is not None
+
+    def _compute(self, split: str) -> LabelledFeatures:
+        """Compute the features that no saved part holds, and return those of the whole split."""
+        features, indices, stopping = self._zeros(split), self.dataset.positions(split), self._extraction.stopping
+        missing = broadcast_from_rank0(lambda: self._restore_parts(split, features))
+        self.meter.begin_phase(f"features of {split}", len(indices), done=len(indices) - len(missing))
+        encoder, rows = self._frozen_encoder, torch.from_numpy(missing).to(self.device)
+        scorer = Scorer(self.dataset, self._size, self._ranks, self.meter)
+        unsaved, saved_at = list[Tensor](), time.monotonic()
+        for places, view, labels in scorer.batches(split, indices[missing], self._extraction.crop):
+            here = rows[places]
+            features.values[here], features.labels[here] = encoder(view).to(features.values.dtype), labels
+            unsaved.append(here)
+            stops = stopping is not None and self._ranks.plan.rank == 0 and stopping()
+            if self._folder is not None and (stops or time.monotonic() - saved_at >= PART_INTERVAL_S):
+                self._write_part(split, features, torch.cat(unsaved))
+                unsaved, saved_at = [], time.monotonic()
+            if stops:
+                raise Stopped(0)
+        return self._sum_over_ranks(features)
+
+    @cached_property
+    def _frozen_encoder(self) -> FrozenEncoder:
+        """The encoder in its fast form, which is not needed if all features are found."""
+        options, images = self._extraction.compile_options, self.dataset.manifest.counts["train"]
+        compile_for = None
+        if options is not None and (options.requested or images >= COMPILED_FROM_IMAGES):
+            compile_for = images_per_batch(self._size, self.device), self._size, options
+        return prepare_for_inference(self._encoder, self.device, self._extraction.precision, compile_for)
+
+    def _zeros(self, split: str) -> LabelledFeatures:
+        data, images = self.dataset, len(self.dataset.positions(split))
+        # ImageNet's features take gigabytes, and a network with 16 bits computes them with no higher precision anyway
+        dtype = HALF_DTYPES.get(self._extraction.precision, torch.float32)
+        values = torch.zeros(images, self.features, dtype=dtype, device=self.device)
+        if data.facts.record == "class":
+            return LabelledFeatures(values, torch.zeros(images, dtype=torch.int64, device=self.device))
+        return LabelledFeatures(values, torch.zeros(images, data.classes, dtype=torch.int8, device=self.device))
+
+    def _sum_over_ranks(self, own: LabelledFeatures) -> LabelledFeatures:
+        """Return all rows in every process, given features in which the rows of the other processes are zero."""
+        return LabelledFeatures(self._ranks.sum_counts(own.values), self._ranks.sum_counts(own.labels))
+
+    def _restore_parts(self, split: str, features: LabelledFeatures) -> Integers:
+        """Copy the saved parts of a split into `features`, and return the rows that are still missing."""
+        is_missing = np.ones(len(features.labels), dtype=bool)
+        for path in self._find_parts(split):
+            if (part := self._read_file(path, split)) is not None:
+                is_missing[part["rows"].numpy()] = False
+                rows, values, labels = (part[name].to(self.device) for name in ("rows", "values", "labels"))
+                features.values[rows], features.labels[rows] = values, labels
+        return np.flatnonzero(is_missing)
+
+    def _find_parts(self, split: str) -> list[Path]:
+        return sorted(self._folder.glob(f"{self._path(split).stem}.from-*.safetensors")) if self._folder else []
+
+    def _write_part(self, split: str, features: LabelledFeatures, rows: Tensor) -> None:
+        path = self._path(split).with_suffix(f".from-{int(rows[0])}.safetensors")
+        self._write(path, split, {"rows": rows, "values": features.values[rows], "labels": features.labels[rows]})
 
     def _facts(self, split: str) -> str:
         """Return everything that determines the cached features of a split, as JSON."""
@@ -116,78 +223,44 @@ class FeatureCache:
             "dataset": [manifest.dataset, manifest.version, manifest.split_id, manifest.store, manifest.record],
             "file": manifest.files[data.file_name(split)]["sha256"],
             "images": [split, manifest.lists[split]["sha256"]],
+            "excerpt": [data.rehearsal_images, data.rehearsal_start],
             "image_size": self._size,
+            "crop": self._extraction.crop,
             "normalisation": [data.mean, data.std],
             "preprocessing": PREPROCESSING_VERSION,
-            "values": "float32",
+            "values": self._extraction.precision,
         }
         return json.dumps(facts, sort_keys=True)
 
     def _path(self, split: str) -> Path:
         digest = hashlib.sha256(self._facts(split).encode()).hexdigest()[:16]
-        return self._folder / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
+        return (self._folder or Path()) / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
 
-    def _read_file(self, split: str) -> LabelledFeatures | None:
-        """Read the cached features of a split; return None if the file is missing or damaged.
+    def _read_file(self, path: Path, split: str) -> dict[str, Tensor] | None:
+        """Read the tensors of a split or of a part of it; return None if the file is missing or damaged.
 
         If the file is damaged, `note` is called with a message.
         """
-        path = self._path(split)
-        if not path.exists():
-            return None
         try:
             with safe_open(path, "pt") as file:
                 # copy the tensors, because they would become invalid if another process shortened the file
-                tensors = {name: file.get_tensor(name).clone() for name in ("values", "labels")}
+                tensors = {name: file.get_tensor(name).clone() for name in list(file.keys())}
                 metadata = file.metadata() or {}
             if metadata.get("facts") == self._facts(split) and metadata.get("sha256") == tensors_sha256(tensors):
-                return LabelledFeatures(**tensors)
+                return tensors
             problem = "its content is not as expected"
+        except FileNotFoundError:
+            return None
         except (SafetensorError, OSError) as error:
             problem = f"{type(error).__name__}: {error}"
         self._note(f"{path} cannot be used ({problem}); computing the features again")
         return None
 
-    def _write(self, split: str, features: LabelledFeatures) -> None:
-        tensors = {"values": features.values.cpu(), "labels": features.labels.cpu()}
-        metadata = {"facts": self._facts(split), "sha256": tensors_sha256(tensors)}
-        write_durably(self._path(split), lambda file: file.write(save(tensors, metadata)))
-
-    def _compute(self, split: str) -> LabelledFeatures:
-        data, plan = self.dataset, self._ranks.plan
-        indices, record = data.positions(split), data.facts.record
-        rows = torch.arange(len(indices), device=self.device)[plan.rank :: plan.world]
-        values = torch.zeros(len(indices), self._encoder.features, device=self.device)
-        shape, dtype = (
-            ((len(indices),), torch.int64) if record == "class" else ((len(indices), data.classes), torch.int8)
-        )
-        labels = torch.zeros(shape, dtype=dtype, device=self.device)
-        with (
-            Loader(data.beton_path(split), FEATURE_BATCH, self._size, self._ranks.threads, self.device) as loader,
-            float32_inference(),
-        ):
-            for batch in loader.batches(indices[plan.rank :: plan.world], _centre_crop):
-                view = augment.make_views(
-                    batch.crops[0], batch.view_params[0], data.mean, data.std, self._ranks.threads
-                )
-                here = rows[batch.offset.start : batch.offset.stop]
-                values[here], labels[here] = self._encoder(view), classifier_labels(batch, record)
-        # on each process, the rows that other processes computed are zero, so the sum contains every image
-        return LabelledFeatures(self._ranks.sum_counts(values), self._ranks.sum_counts(labels))
+    def _write(self, path: Path, split: str, tensors: dict[str, Tensor]) -> None:
+        on_host = {name: tensor.cpu() for name, tensor in tensors.items()}
+        metadata = {"facts": self._facts(split), "sha256": tensors_sha256(on_host)}
+        write_durably(path, lambda file: file.write(save(on_host, metadata)))
 
 
-@contextmanager
-def float32_inference() -> Iterator[None]:
-    """Inside a `with` block, compute in full single precision and deterministically, also on a GPU.
-
-    High precision costs little time here, because each image passes through the encoder only once. The precision
-    matters: if the regularisation is as weak as 1e-6, classifiers also use components of the features that are smaller
-    than the rounding errors of bfloat16.
-    """
-    with torch.no_grad(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=False):
-        yield
-
-
-def _centre_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
-    """Return the augmentation parameters that crop each image to its central square."""
-    return (largest_square_params(height, width),)
+def _count_broken_rows(values: Tensor) -> int:
+    return sum(int((~torch.isfinite(chunk)).any(1).sum()) for chunk in values.split(CHECKED_ROWS))

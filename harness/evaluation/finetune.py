@@ -14,6 +14,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.labels import chance_score, check_every_class_occurs
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import selection_metric
+from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Outputs
 from harness.methods.supervised import Supervised
 from harness.models import norm
@@ -78,11 +79,13 @@ class Finetuning(FinetuneTask[Classifier]):
 
     name = "finetune"
 
-    def __init__(self, spec: FinetuneSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(
+        self, spec: FinetuneSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+    ) -> None:
         check_every_class_occurs(dataset, spec.data.train)
         self.spec, self._dataset = spec, dataset
         feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
-        self._scorer = Scorer(dataset, spec.data.image_size, ranks)
+        self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter)
         total = count_updates(spec, feed.images)
         torch.manual_seed(spec.seed)
         network = Classifier(encoder, dataset.classes)
@@ -128,11 +131,11 @@ class Finetuning(FinetuneTask[Classifier]):
 
 
 def load_finetuned_test(
-    spec: FinetuneSpec, encoder: ResNet, path: Path, dataset: Dataset, ranks: Ranks
+    spec: FinetuneSpec, encoder: ResNet, path: Path, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
 ) -> Callable[[], dict[str, float]]:
     """Load a network that `save_network` has written, and return the function that tests it."""
     network = Classifier(encoder, dataset.classes)
     network.load_state_dict(load_tensors(path, "retire its run, and the next sweep trains it again"))
     network.to(ranks.device).eval()
-    scorer = Scorer(dataset, spec.data.image_size, ranks)
+    scorer = Scorer(dataset, spec.data.image_size, ranks, meter)
     return lambda: scorer.scores(spec.data.test, 1, partial(predict_logits, network))[0]

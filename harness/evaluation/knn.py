@@ -13,18 +13,16 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.feature_cache import NonFiniteFeaturesError
-from harness.evaluation.linear import frozen_features
-from harness.evaluation.scorer import Scorer
+from harness.evaluation.feature_cache import FeatureCache
+from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, choose_by_top1
-from harness.models.resnet import ResNet
-from harness.specs.base import Precision
 from harness.specs.knn import KnnSpec
 from harness.training.distributed import Ranks
-from harness.training.precision import HALF_DTYPES
 
+VOTE_BATCH = 256  # number of images whose neighbours are searched together
+# the multiply-adds of a ResNet-50 for one pixel, by which the progress of votes is weighed against that of features
+PIXEL_MULTIPLY_ADDS = 80_000
 CHUNK_IMAGES = (
     1 << 14
 )  # number of training images that are compared at a time, which limits the memory for similarities
@@ -61,41 +59,52 @@ class FeatureBank:
 
 
 class KnnClassifier:
-    """Classifies images by the features that an encoder in eval mode computes for them and for the training images.
+    """Classifies images by their features and those of the training images.
 
-    Every process computes the features of a part of the training images, and then holds the features of all.
+    Every process holds the features of all training images, and classifies a part of the other images.
     """
 
-    def __init__(
-        self, encoder: ResNet, precision: Precision, dataset: Dataset, size: int, temperature: float, ranks: Ranks
-    ) -> None:
-        self._encoder, self._precision, self._temperature = encoder, precision, temperature
-        self._scorer = Scorer(dataset, size, ranks)
-        indices = dataset.positions("train")
-        # ImageNet's features take gigabytes, and a network with 16 bits computes them with no higher precision anyway
-        dtype = HALF_DTYPES.get(precision, torch.float32)
-        features = torch.zeros(len(indices), encoder.features, dtype=dtype, device=ranks.device)
-        labels = torch.zeros(len(indices), dtype=torch.int64, device=ranks.device)
-        for rows, view, own in self._scorer.batches("train", indices):
-            features[rows], labels[rows] = F.normalize(frozen_features(encoder, view, precision)).to(dtype), own
-        # on each process, the rows that other processes computed are zero, so the sum contains every image
-        self.bank = FeatureBank(ranks.sum_counts(features), ranks.sum_counts(labels), dataset.classes)
+    def __init__(self, store: FeatureCache, temperature: float, ranks: Ranks) -> None:
+        self._store, self._temperature, self._ranks = store, temperature, ranks
+        train = store.take("train")
+        for chunk in train.values.split(CHUNK_IMAGES):  # in place, because ImageNet's features take gigabytes
+            chunk.copy_(F.normalize(chunk.float()))
+        self.bank = FeatureBank(train.values, train.labels, store.dataset.classes)
 
     def scores(self, split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
         """Return the metrics on a split for each number of neighbours."""
+        store, plan = self._store, self._ranks.plan
+        scored = store.take(split)
+        images = len(scored.labels)
+        tally = classification.new_tally("class", len(neighbours), images, self.bank.classes, store.device)
+        store.meter.begin_phase(f"neighbours of {split}", images, "votes")
+        own_rows = torch.arange(images, device=store.device)[plan.rank :: plan.world]
+        for start in range(0, len(own_rows), VOTE_BATCH):
+            rows = own_rows[start : start + VOTE_BATCH]
+            votes = self.bank.votes(scored.values[rows].float(), neighbours, self._temperature)
+            tally.add(rows, votes, scored.labels[rows])
+            store.meter.count_images(plan.world * len(rows))
+        tally.gather(self._ranks)
+        return tally.results()
 
-        def votes(view: Tensor) -> Tensor:
-            return self.bank.votes(frozen_features(self._encoder, view, self._precision), neighbours, self._temperature)
 
-        return self._scorer.scores(split, len(neighbours), votes)
-
-
-def evaluate_knn(spec: KnnSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, seal: Seal) -> EvaluationResult:
+def evaluate_knn(spec: KnnSpec, store: FeatureCache, ranks: Ranks, seal: Seal) -> EvaluationResult:
     """Choose the number of neighbours on the held-out split, and test it; broken features raise an error."""
-    encoder, data = encoder.to(ranks.device).eval(), spec.data
-    classifier = KnnClassifier(encoder, spec.precision, dataset, data.image_size, spec.temperature, ranks)
-    broken = int((~torch.isfinite(classifier.bank.features.sum(1))).sum())
-    if broken:
-        raise NonFiniteFeaturesError(dataset.beton_path(data.train), broken)
+    data = spec.data
+    images = store.expect((data.train, data.select, data.test))
+    store.meter.expect("votes", images - len(store.dataset.positions(data.train)), weight=_vote_weight(spec, store))
+    store.prepare(data.train)
+    classifier = KnnClassifier(store, spec.temperature, ranks)
+
+    def score(split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
+        store.prepare(split)
+        return classifier.scores(split, neighbours)
+
     tried = {f"neighbours={k}": k for k in spec.neighbours}
-    return choose_by_top1(spec.evaluation, data, tried, classifier.scores, seal, ranks)
+    return choose_by_top1(spec.evaluation, data, tried, score, seal, ranks)
+
+
+def _vote_weight(spec: KnnSpec, store: FeatureCache) -> float:
+    """Return roughly how long the search for an image's neighbours takes, as a multiple of computing its features."""
+    bank_values = len(store.dataset.positions(spec.data.train)) * store.features
+    return bank_values / (PIXEL_MULTIPLY_ADDS * spec.data.image_size**2)

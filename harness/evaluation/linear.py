@@ -21,17 +21,17 @@ from torch import Tensor, nn
 
 from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, choose_by_top1
+from harness.evaluation.work_meter import WorkMeter
 from harness.models.resnet import ResNet, initialise_weights
-from harness.specs.base import Precision
 from harness.specs.linear import LinearData, LinearSpec
 from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
-from harness.training.precision import forward_in_precision
 from harness.training.schedules import cosine_decay, peak_learning_rate, total_updates
 
 
@@ -40,11 +40,13 @@ class LinearEvaluation:
 
     name = "linear"
 
-    def __init__(self, spec: LinearSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
+    def __init__(
+        self, spec: LinearSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+    ) -> None:
         self.spec, self.device, self.ranks = spec, ranks.device, ranks
         self._feed = ViewFeed(spec, (training_view(spec.data),), dataset, ranks)
         self.total = total_updates(spec.epochs, self._feed.images, spec.batch)
-        self.encoder = encoder.to(self.device).eval().requires_grad_(False)
+        self.encoder = prepare_for_inference(encoder, self.device, spec.precision)
         torch.manual_seed(spec.seed)
         first = nn.Linear(encoder.features, dataset.classes)
         initialise_weights(first)  # initialised like the classifier in the paper's released code
@@ -57,14 +59,14 @@ class LinearEvaluation:
             self.optimizer = torch.optim.SGD(groups, momentum=spec.momentum, nesterov=True)
         else:
             self.optimizer = torch.optim.Adam(groups, betas=(spec.momentum, 0.999))
-        self._scorer = Scorer(dataset, spec.data.image_size, ranks)
+        self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter)
         self._last: tuple[int, Tensor] | None = None  # the number of the last update, and the loss of each head
 
     def feed(self, first: int) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield features and labels; if several evaluations train together, the features are computed only once."""
         for batch in self._feed.batches(first, self.total):
             ((view,),) = batch.groups
-            yield frozen_features(self.encoder, view, self.spec.precision), batch.labels
+            yield self.encoder(view), batch.labels
 
     @staticmethod
     def _logits(features: Tensor, heads: list[nn.Linear]) -> Tensor:
@@ -119,7 +121,7 @@ class LinearEvaluation:
         """Return the metrics of each head on a split."""
 
         def logits(view: Tensor) -> Tensor:
-            return self._logits(frozen_features(self.encoder, view, self.spec.precision), heads)
+            return self._logits(self.encoder(view), heads)
 
         return self._scorer.scores(split, len(heads), logits)
 
@@ -132,12 +134,6 @@ def training_view(data: LinearData) -> ViewSpec:
     if data.view is None:
         return crop_flip_view(data.crop_area, data.flip)
     return replace(data.view, crop_area=data.crop_area, flip=data.flip)
-
-
-@torch.no_grad()
-def frozen_features(encoder: ResNet, view: Tensor, precision: Precision) -> Tensor:
-    """Return the encoder's features for a batch of images, without gradients, converted to the images' dtype."""
-    return forward_in_precision(encoder, view, precision)
 
 
 def classification_losses(logits: Tensor, labels: Tensor, spec: LinearSpec) -> Tensor:

@@ -28,6 +28,8 @@ from harness.training import loop
 from harness.training.distributed import broadcast_from_rank0
 
 SCORE_BATCH = 1 << 12  # number of images that are scored together
+# Until fits have been timed, each is assumed to take this share of the time in which all features are computed.
+FIT_SHARE = 0.002
 
 # A function of features, labels, number of classes and regularisation strengths; it returns a fit for each strength.
 Solver = Callable[[Tensor, Tensor, int, Sequence[float]], Iterable[LogisticFit]]
@@ -68,11 +70,13 @@ class LogisticEvaluation:
         """Choose the regularisation strength on the held-out split, fit again including the held-out images, and test.
 
         If an interrupted attempt has already recorded the best strength, this strength is used without repeating the
-        fits. If a stop is requested, Stopped is raised only after the features of a split have been saved, or after the
+        fits. If a stop is requested, Stopped is raised only after the features so far have been saved, or after the
         best strength has been recorded. At any other time, unfinished work would be lost.
         """
         data = self.spec.data
         record = broadcast_from_rank0(lambda: self._resume_choice(seal))
+        images = self._store.expect((data.train, data.select, data.test))
+        self._store.meter.expect("updates", self.total, self._resumed_at, FIT_SHARE * images)
         for split in (data.train, data.select):
             self._store.prepare(split)
             broadcast_from_rank0(lambda: self._end_if_asked(self._resumed_at))

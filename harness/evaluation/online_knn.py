@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.knn import KnnClassifier
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
@@ -46,7 +47,9 @@ def build_online_knn(
             id(layer.group): layer.group for layer in find_batch_norms(encoder)
         }  # process groups cannot be copied
         copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
-        classifier = KnnClassifier(copied, spec.precision, dataset, size, TEMPERATURE, ranks)
+        extraction = Extraction(crop="224/256", precision=spec.precision)
+        store = FeatureCache(None, copied, dataset, size, ranks, note, extraction)
+        classifier = KnnClassifier(store, TEMPERATURE, ranks)
         return classifier.scores("valid", [NEIGHBOURS])[0]
 
     return accuracies

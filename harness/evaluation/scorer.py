@@ -10,23 +10,28 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.augmentation import augment
-from harness.data.augmentation.random_params import ViewParams, centre_crop_params
+from harness.data.augmentation.random_params import ViewParams, centre_crop_params, largest_square_params
 from harness.data.loading.batch import Integers, classifier_labels
 from harness.data.loading.loader import Loader
 from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.frozen_encoder import images_per_batch
 from harness.evaluation.metrics import classification
+from harness.evaluation.work_meter import WorkMeter
 from harness.methods.supervised import Supervised
+from harness.specs.evaluation_data import Crop
 from harness.training.distributed import Ranks
+from harness.training.prefetch import Prefetcher
 
-SCORE_BATCH = 256
+CROP_PARAMS = {"224/256": centre_crop_params, "largest": largest_square_params}
 
 
 class Scorer:
     """Scores classifiers on a dataset; each process works on a part of the images."""
 
-    def __init__(self, dataset: Dataset, size: int, ranks: Ranks) -> None:
+    def __init__(self, dataset: Dataset, size: int, ranks: Ranks, meter: WorkMeter | None = None) -> None:
         self._dataset, self._size, self._device = dataset, size, ranks.device
         self._ranks, self._threads = ranks, ranks.threads
+        self._meter = meter or WorkMeter()
 
     def scores(
         self,
@@ -51,31 +56,38 @@ class Scorer:
             if not len(indices):
                 raise DataError(f"{data.folder}: every image of {split} is in {apart_from} too; none is left to score")
         tally = classification.new_tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
+        self._meter.begin_phase(f"scores on {split}", len(indices))
         for rows, view, labels in self.batches(split, indices):
             with torch.no_grad():
                 tally.add(rows, logits(view), labels)
         tally.gather(self._ranks)
         return tally.results()
 
-    def batches(self, split: str, indices: Integers) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+    def batches(self, split: str, indices: Integers, crop: Crop = "224/256") -> Iterator[tuple[Tensor, Tensor, Tensor]]:
         """Yield this process's part of the images in batches: their rows in `indices`, their pixels and their labels.
 
-        `indices` holds the positions of the images in the file that contains `split`.
+        `indices` holds the positions of the images in the file that contains `split`. Each finished batch is counted in
+        the current phase of the meter, together with the batches of the other processes.
         """
         data, plan = self._dataset, self._ranks.plan
         rows = torch.arange(len(indices), device=self._device)[plan.rank :: plan.world]
-        with Loader(data.beton_path(split), SCORE_BATCH, self._size, self._threads, self._device) as loader:
-            for batch in loader.batches(indices[plan.rank :: plan.world], _centre_crop):
+
+        def draw_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
+            return (CROP_PARAMS[crop](height, width),)
+
+        def make_batches(loader: Loader) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+            for batch in loader.batches(indices[plan.rank :: plan.world], draw_crop):
                 view = augment.make_views(batch.crops[0], batch.view_params[0], data.mean, data.std, self._threads)
                 yield rows[batch.offset.start : batch.offset.stop], view, classifier_labels(batch, data.facts.record)
+
+        images = images_per_batch(self._size, self._device)
+        with Loader(data.beton_path(split), images, self._size, self._threads, self._device) as loader:
+            for batch in Prefetcher(make_batches(loader), self._device):
+                yield batch
+                self._meter.count_images(plan.world * len(batch[0]))
 
 
 def supervised_test_accuracy(method: Supervised, scorer: Scorer) -> dict[str, float]:
     """Return the test accuracy of the classifier that supervised training has trained together with the encoder."""
     (metrics,) = scorer.scores("test", 1, lambda view: method.predict_logits(view)[None])
     return {f"pretrain.{name}": metrics[name] for name in ("top1", "top5")}
-
-
-def _centre_crop(_part: range, _index: Integers, height: Integers, width: Integers) -> tuple[ViewParams]:
-    """Return the augmentation parameters that crop each image to its central square; only this square is scored."""
-    return (centre_crop_params(height, width),)

@@ -16,6 +16,7 @@ from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.mean_iou import IouTally
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, selection_metric
+from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Method, Outputs
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
@@ -50,8 +51,10 @@ class SegmentationTraining(FinetuneTask[FCN]):
 
     name = "segmentation"
 
-    def __init__(self, spec: SegmentationSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks) -> None:
-        self.spec = spec
+    def __init__(
+        self, spec: SegmentationSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+    ) -> None:
+        self.spec, self._meter = spec, meter or WorkMeter()
         self._dataset, self._device = dataset, ranks.device
         crop = SegmentationTrainTransform(spec.crop, spec.scales, spec.flip, spec.seed)
         feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskBatch.stack, ranks)
@@ -90,10 +93,12 @@ class SegmentationTraining(FinetuneTask[FCN]):
         tally = IouTally(self._dataset.classes, self._device)
         network = self.network.eval()
         order = np.arange(len(scenes))[plan.rank :: plan.world]
+        self._meter.begin_phase(f"scores on {split}", len(scenes))
         try:
             for crops in scenes.batches(order, SCORE_BATCH, SegmentationTestTransform(self.spec.crop)):
                 batch = MaskBatch.stack(crops, self._device)
                 tally.add(network(self._images(batch)), batch.masks)
+                self._meter.count_images(plan.world * len(crops))
         finally:
             scenes.close()
             network.train()

@@ -90,13 +90,17 @@ class ActiveRun:
             # Only the first and the last update are saved, and only the last is reported: in a pause between timed
             # updates, the loader would fill its queues again.
             cadence = replace(cadence, reports=1, checkpoint_share=1e-9)
-        return loop.Training(
+        training = loop.Training(
             task,
             checkpoints=Checkpoints(self.folder / "checkpoints", self.observer.note),
             observer=self.observer,
             cadence=cadence,
             ranks=self.ranks,
         )
+        # a backward pass takes twice as long as a forward pass, and the frozen encoder of a linear evaluation has none
+        passes = 3 if self.spec.shared_features is None else 1
+        self.observer.meter.expect("updates", task.total, training.done, passes * self.training_spec.update_batch)
+        return training
 
     def train(self, task: loop.Task) -> dict[str, float]:
         """Execute all remaining updates of a task, and return values for the field `cost` of the run's record."""

@@ -11,13 +11,13 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
-import torch
-
+from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
 from harness.evaluation.depth import DepthTraining
 from harness.evaluation.detection import DetectionTraining
-from harness.evaluation.feature_cache import FeatureCache
+from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.finetune import Finetuning, load_finetuned_test
+from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.logistic import LogisticEvaluation
 from harness.evaluation.logistic_regression.solver import fit_regularisation_path
@@ -30,13 +30,16 @@ from harness.evaluation.selection import (
     choose_and_test,
     selection_metric,
 )
+from harness.evaluation.work_meter import WorkMeter
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
 from harness.models.tensor_files import tensors_sha256
+from harness.specs.base import Precision
 from harness.specs.candidate import as_candidate
 from harness.specs.choice import ChoiceSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec
+from harness.specs.evaluation_data import Crop
 from harness.specs.finetune import FinetuneSpec
 from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
@@ -46,8 +49,6 @@ from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.training import loop
-from harness.training.batches import noise_images
-from harness.training.compilation import all_ranks_can_compile, compile_encoder
 from harness.training.loop import Diverged
 
 
@@ -66,15 +67,15 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     first, shared = group[0], group[0].spec.shared_features
     assert shared is not None, "only evaluations that share features are trained together"
     ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
-    if all_ranks_can_compile(ranks.device, first.compile_options):
-        view = noise_images((ranks.plan.microbatch, 3, *2 * [shared.image_size]), 0, ranks.device, torch.float32)
-        encoder = compile_encoder(encoder.to(ranks.device).eval(), view, shared.precision, first.compile_options)
+    compile_for = ranks.plan.microbatch, shared.image_size, first.compile_options
+    encoder = prepare_for_inference(encoder, ranks.device, shared.precision, compile_for)
     unfinished: dict[loop.Training, tuple[ActiveRun, LinearEvaluation]] = {}
     with ExitStack() as cleanup:
         _share_time(group)
         for run in group:
             assert isinstance(run.spec, LinearSpec), "only linear evaluations share features"
-            task = LinearEvaluation(run.spec, encoder, first.dataset, ranks)
+            meter = _expect_scoring(run, first.dataset, run.spec.data.select, run.spec.data.test)
+            task = LinearEvaluation(run.spec, encoder, first.dataset, ranks, meter)
             cleanup.callback(task.close)
             unfinished[run.start_training(task)] = run, task
         for training, divergence in loop.train_on_shared_batches(list(unfinished)):
@@ -95,21 +96,42 @@ def _share_time(unfinished: Sequence[ActiveRun]) -> None:
 
 def run_knn(run: ActiveRun, spec: KnnSpec) -> Record:
     """Choose the number of neighbours, and test it."""
-    encoder = load_encoder(run.runs, spec.subject)
-    return run.done_record(knn.evaluate_knn(spec, encoder, run.dataset, run.ranks, Seal(run.folder)), {})
+    store = _open_features(run, spec, spec.crop, spec.precision)
+    return run.done_record(knn.evaluate_knn(spec, store, run.ranks, Seal(run.folder)), {})
 
 
 def run_logistic(run: ActiveRun, spec: LogisticSpec) -> Record:
     """Compute the features and fit classifiers to them; if another run has stored the same features, use those."""
-    folder, encoder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER, load_encoder(run.runs, spec.subject)
-    store = FeatureCache(folder, encoder, run.dataset, spec.data.image_size, run.ranks, run.observer.note)
+    store = _open_features(run, spec, "largest", "float32")
     evaluation = LogisticEvaluation(spec, store, fit_regularisation_path, run.observer)
     return run.done_record(evaluation.score(Seal(run.folder)), run.training_cost(evaluation.total))
 
 
+def _open_features(run: ActiveRun, spec: KnnSpec | LogisticSpec, crop: Crop, precision: Precision) -> FeatureCache:
+    """Return the features of the evaluated encoder, which are kept in its folder for all its evaluations."""
+    folder, encoder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER, load_encoder(run.runs, spec.subject)
+    observer = run.observer
+    extraction = Extraction(
+        crop=crop,
+        precision=precision,
+        meter=observer.meter,
+        stopping=observer.stopping,
+        compile_options=run.compile_options,
+    )
+    return FeatureCache(folder, encoder, run.dataset, spec.data.image_size, run.ranks, observer.note, extraction)
+
+
+def _expect_scoring(run: ActiveRun, dataset: Dataset, *splits: str) -> WorkMeter:
+    """Return the meter of a run, after telling it on which splits the run will score its trained network."""
+    run.observer.meter.expect("images", sum(len(dataset.positions(split)) for split in splits))
+    return run.observer.meter
+
+
 def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
     """Train a candidate and score it on the held-out split; save its network if that may later be tested."""
-    task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks)
+    # a fine-tuning that may end early is also scored halfway
+    meter = _expect_scoring(run, run.dataset, *[spec.data.select] * (1 if spec.hopeless_points is None else 2))
+    task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks, meter)
     cost = run.train(task)
     if spec.epochs is not None and run.ranks.plan.rank == 0:
         task.save_network(run.folder / NETWORK_FILE)
@@ -119,17 +141,20 @@ def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
 
 def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:
     """Train a candidate and score it on the held-out split."""
-    return run.train_and_score(SegmentationTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+    encoder, meter = load_encoder(run.runs, spec.subject), _expect_scoring(run, run.dataset, spec.data.select)
+    return run.train_and_score(SegmentationTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_detection(run: ActiveRun, spec: DetectionSpec) -> Record:
     """Train a detector and test it."""
-    return run.train_and_score(DetectionTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+    encoder, meter = load_encoder(run.runs, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
+    return run.train_and_score(DetectionTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
     """Train a depth network and test it."""
-    return run.train_and_score(DepthTraining(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks))
+    encoder, meter = load_encoder(run.runs, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
+    return run.train_and_score(DepthTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
@@ -147,7 +172,8 @@ def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
         if spec.retrain is None:
             return _load_saved_candidate(run, key)
         best = as_candidate(read_spec(run.runs, key)).with_training_images(spec.retrain)
-        task = CANDIDATE_TRAININGS[best.kind](best, load_encoder(run.runs, best.subject), run.dataset, run.ranks)
+        meter = _expect_scoring(run, run.dataset, spec.data.test)
+        task = CANDIDATE_TRAININGS[best.kind](best, load_encoder(run.runs, best.subject), run.dataset, run.ranks, meter)
         cost.update(run.train(task))
         return lambda: task.scores(spec.data.test)
 
@@ -179,7 +205,9 @@ def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, fl
     spec, path = read_spec(run.runs, key, FinetuneSpec), run.runs.attempt_folder(key) / NETWORK_FILE
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; the next `harness run` trains it again")
-    return load_finetuned_test(spec, build_encoder(run.runs, spec.subject), path, run.dataset, run.ranks)
+    return load_finetuned_test(
+        spec, build_encoder(run.runs, spec.subject), path, run.dataset, run.ranks, run.observer.meter
+    )
 
 
 # The runner of each kind of evaluation; harness/specs/kinds.py has the class of its spec.

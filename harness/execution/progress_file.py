@@ -10,6 +10,16 @@ from harness.core.from_dict import from_dict
 
 
 @dataclass(frozen=True)
+class PhaseProgress:
+    """The progress of a pass over the images of a split, such as `features of train`."""
+
+    name: str
+    done: int
+    total: int
+    images_per_s: float | None = None
+
+
+@dataclass(frozen=True)
 class RunProgress:
     """The content of the file that records the progress of a run.
 
@@ -19,6 +29,9 @@ class RunProgress:
     Attributes:
         steady_updates_per_s: the speed since the first update, which includes compilation; None until it is known.
         loss: the last loss that the run has reported, if any.
+        share: the finished part of all work, in a run that also passes over images; `done` and `total` count updates.
+        left_s: the seconds that such a run still needs for all its phases; None until its speed is known.
+        phase: the pass over images at which the run is; None while it makes updates.
 
     """
 
@@ -31,6 +44,9 @@ class RunProgress:
     notes: tuple[str, ...] = ()  # the run's messages for the user so far
     steady_updates_per_s: float | None = None
     loss: float | None = None
+    share: float | None = None
+    left_s: float | None = None
+    phase: PhaseProgress | None = None
 
 
 def read_progress(folder: Path) -> RunProgress | None:

@@ -161,7 +161,8 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     output = tensors_sha256(task.state.method.encoder.state_dict())
     results, flags = task.results(), task.collapse_flags()
     if isinstance(task.state.method, Supervised):
-        accuracy = supervised_test_accuracy(task.state.method, Scorer(run.dataset, spec.data.image_size, run.ranks))
+        scorer = Scorer(run.dataset, spec.data.image_size, run.ranks, run.observer.meter)
+        accuracy = supervised_test_accuracy(task.state.method, scorer)
         results |= accuracy
         flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
     record = replace(run.record, output=output, environment=run.record.environment | {"compiled": compiled})

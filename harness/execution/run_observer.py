@@ -7,14 +7,17 @@ import math
 import os
 import time
 from collections.abc import Callable, Collection
+from dataclasses import asdict
 from pathlib import Path
 
 from harness.config.search_space import RUNG_METRICS
 from harness.core.atomic_write import write_atomically
 from harness.core.signals import print_notice
 from harness.data.augmentation.augment import compiled_colours
+from harness.evaluation.work_meter import WorkMeter
 from harness.execution.progress_file import read_progress
 from harness.tracking.metric_log import MetricLog
+from harness.training.distributed import world_and_rank
 from harness.training.loop import TrainingProgress
 
 FILE_INTERVAL_S = 1.0
@@ -34,7 +37,8 @@ def skip_takeover_check() -> None:
 class RunObserver:
     """Writes the metrics and progress of a run to its folder, and tells the run when to stop.
 
-    Before a file is written, `guard` is called, which raises an error if another process has taken over the run.
+    An evaluation counts its images in `meter`. Before a file is written, `guard` is called, which raises an error if
+    another process has taken over the run.
 
     A stop is requested if `stop_requested` returns True or one of the files in `stop_files` exists. The observer looks
     for these files at most once a second, because shared storage may be slow. With `rung_update`, the run also stops
@@ -60,6 +64,8 @@ class RunObserver:
         self._progress_written_at = 0.0
         self._first: float | None = None
         self._first_progress: TrainingProgress | None = None
+        self._last_progress = TrainingProgress(done=0, total=0, seconds=0.0, resumed_at=0)
+        self.meter = WorkMeter(self._report_phase)
         self._loss: float | None = None
         self._began = self._since = time.monotonic()
         self.notes: list[str] = []
@@ -90,14 +96,27 @@ class RunObserver:
             self._first = now
         if self._first_progress is None:
             self._first_progress = progress
+        self._last_progress = progress
+        self.meter.count_updates(progress.done, progress.total)
         if (failure := compiled_colours().failure) and failure not in self.notes:
             self.note(failure)
-        if now - self._progress_written_at < FILE_INTERVAL_S and progress.done != progress.total:
+        self._write_progress(at_once=progress.done == progress.total)
+
+    def _report_phase(self) -> None:
+        """Write the progress of a pass over images, which every process counts, but only the first reports."""
+        phase = self.meter.phase
+        if phase is not None and world_and_rank()[1] == 0:
+            self._write_progress(at_once=phase.done in (0, phase.total))
+
+    def _write_progress(self, at_once: bool) -> None:
+        now, progress, meter = time.monotonic(), self._last_progress, self.meter
+        if now - self._progress_written_at < FILE_INTERVAL_S and not at_once:
             return
         self._progress_written_at = now
         self.guard()
         rate = (progress.done - progress.resumed_at) / max(progress.seconds, 1e-9)
-        updates, seconds = progress.done - self._first_progress.done, progress.seconds - self._first_progress.seconds
+        first = self._first_progress or progress
+        updates, seconds = progress.done - first.done, progress.seconds - first.seconds
         is_steady = updates >= STEADY_AFTER_UPDATES and seconds >= STEADY_AFTER_S
         content = {
             "done": progress.done,
@@ -110,6 +129,9 @@ class RunObserver:
             "steady_updates_per_s": updates / seconds if is_steady else None,
             "loss": self._loss,
         }
+        if meter.counts_images:
+            phase = None if meter.phase is None else asdict(meter.phase) | {"images_per_s": meter.phase_images_per_s}
+            content |= {"share": meter.share, "left_s": meter.left_s, "phase": phase}
         write_atomically(self._path, json.dumps(content).encode())
 
     def stopping(self) -> bool:

@@ -102,11 +102,23 @@ class StandardisedConv2d(nn.Conv2d):
     """
 
     eps = 1e-5
+    _is_fixed = False
 
     def forward(self, x: Tensor) -> Tensor:
         """Apply the convolution with standardised weights."""
+        return self._conv_forward(x, self._standardised_weight(), self.bias)
+
+    @torch.no_grad()
+    def fix_weights(self) -> None:
+        """Replace the weights by the standardised ones, in a layer that is no longer trained."""
+        self.weight.copy_(self._standardised_weight())
+        self._is_fixed = True
+
+    def _standardised_weight(self) -> Tensor:
+        if self._is_fixed:
+            return self.weight
         variance, mean = torch.var_mean(self.weight, (1, 2, 3), correction=0, keepdim=True)
-        return self._conv_forward(x, (self.weight - mean) * torch.rsqrt(variance + self.eps), self.bias)
+        return (self.weight - mean) * torch.rsqrt(variance + self.eps)
 
 
 def build_norm(features: int, norm: Norm, *, offset: bool = True) -> BatchNorm | nn.GroupNorm:

@@ -21,7 +21,7 @@ from harness.models.norm import Norm, StandardisedConv2d, build_norm
 
 
 class Convolution(nn.Conv2d):
-    """A convolution without bias that a CPU trains as one matrix product, if it has many channels and a small output.
+    """A convolution that a CPU trains as one matrix product, if it has many channels and a small output.
 
     torch's kernel for CPUs is slow if the weights do not fit into the cache, and each is used for only a few positions
     of an image. This is the case in the last stage of a ResNet for images of up to 96 pixels.
@@ -32,11 +32,11 @@ class Convolution(nn.Conv2d):
     def forward(self, x: Tensor) -> Tensor:
         """Apply the convolution to maps (B, C, H, W)."""
         if torch.compiler.is_compiling() or not self._is_faster_as_product(x):
-            return self._conv_forward(x, self.weight, None)
+            return self._conv_forward(x, self.weight, self.bias)
         padded = F.pad(x.permute(0, 2, 3, 1), (0, 0, 1, 1, 1, 1))
         patches = padded.unfold(1, 3, self.stride[0]).unfold(2, 3, self.stride[1]).movedim(3, -1).flatten(3)
         # with channels_last, the weights are already stored in the order of a patch: row, column, channel
-        return F.linear(patches, self.weight.permute(0, 2, 3, 1).flatten(1)).permute(0, 3, 1, 2)
+        return F.linear(patches, self.weight.permute(0, 2, 3, 1).flatten(1), self.bias).permute(0, 3, 1, 2)
 
     def _is_faster_as_product(self, x: Tensor) -> bool:
         if self.out_channels < self.LEAST_CHANNELS or max(x.shape[2:]) > self.LARGEST_SIDE * self.stride[0]:

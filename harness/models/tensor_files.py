@@ -43,5 +43,5 @@ def tensors_sha256(tensors: Mapping[str, Tensor]) -> str:
     digest = hashlib.sha256()
     for name in sorted(tensors):
         digest.update(f"{name}{list(tensors[name].shape)}".encode())
-        digest.update(np.ascontiguousarray(tensors[name].cpu().numpy(), dtype="<f4").data)
+        digest.update(np.ascontiguousarray(tensors[name].cpu().float().numpy(), dtype="<f4").data)
     return digest.hexdigest()

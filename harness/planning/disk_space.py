@@ -8,32 +8,27 @@ from itertools import accumulate
 
 from harness.planning.plan import PlannedRun
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, simulate_schedule
-from harness.specs.base import subject_key
 
 
 def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:
-    """Return the disk space of all files that remain after the runs have ended, such as encoders."""
-    return sum(run.cost.kept_bytes for run in runs if _deleted_after(run) is None)
+    """Return the disk space of all files that remain after the runs have ended, such as encoders and features."""
+    return sum(run.cost.kept_bytes for run in runs if not run.spec.is_candidate)
 
 
 def peak_disk_bytes(todo: Sequence[PlannedRun], allocation: GpuAllocation = SINGLE_DEVICE) -> int:
     """Return the largest disk space that the runs in `todo` need at the same time while a cluster executes them.
 
     The checkpoints of a run exist while it is executed. Networks of candidates exist until the best one has been
-    chosen, and image features until all runs with the same encoder have ended.
+    chosen.
     """
     times = simulate_schedule(todo, allocation)
-    needed_until: dict[str | None, float] = {}
+    needed_until: dict[str, float] = {}
     for run, (_, end) in zip(todo, times, strict=True):
         needed_until |= {key: max(end, needed_until.get(key, 0.0)) for key in run.spec.needs}
     changes: list[tuple[float, int]] = []
     for run, (start, end) in zip(todo, times, strict=True):
         changes += [(start, run.cost.disk_bytes), (end, -run.cost.temporary_bytes)]
-        changes.append((needed_until.get(_deleted_after(run), math.inf), -run.cost.kept_bytes))
+        if run.spec.is_candidate:
+            changes.append((needed_until.get(run.key, math.inf), -run.cost.kept_bytes))
     # at the same time, negative changes come first, because a run deletes its files before the next run starts
     return max(accumulate(change for _, change in sorted(changes)), default=0)
-
-
-def _deleted_after(run: PlannedRun) -> str | None:
-    """Return the key of the run or encoder after whose last use the files of a run are deleted; None if they remain."""
-    return run.key if run.spec.is_candidate else subject_key(run.spec) if run.spec.caches_features else None

@@ -26,14 +26,16 @@ RUNS_IN_SUMMARY = 2
 
 def render_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s: float | None) -> RenderableType:
     table = Table(box=None, pad_edge=False)
-    for name in ("run", "progress", "loss", "updates/s", "time left"):
-        table.add_column(name, justify="left" if name == "run" else "right")
+    for name in ("run", "progress", "loss", "updates/s", "time left", ""):
+        table.add_column(name, justify="left" if name in ("run", "") else "right")
     for snapshot in snapshots:
         if snapshot.status == "running":
-            speed = f"{snapshot.progress.updates_per_s:.1f}" if snapshot.progress else "-"
+            speed = f"{snapshot.progress.updates_per_s:.1f}" if snapshot.progress and not snapshot.phase else "-"
             loss = "" if snapshot.loss is None else f"{snapshot.loss:.4g}"
             eta = "" if snapshot.eta_s is None else format_duration(snapshot.eta_s)
-            table.add_row(run_title(snapshot.run), f"{snapshot.fraction_done:.0%}", loss, speed, eta)
+            table.add_row(
+                run_title(snapshot.run), f"{snapshot.fraction_done:.0%}", loss, speed, eta, _describe_phase(snapshot)
+            )
     return Group(table, Text(describe_progress(snapshots, elapsed_s, remaining_s)))
 
 
@@ -41,11 +43,19 @@ def summarize_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining
     """Return the progress as one line for a log, with the first runs that are running and their losses, if known."""
     running = [
         f"{run_title(snapshot.run)} at {snapshot.fraction_done:.0%}"
+        + ("" if snapshot.phase is None else f", {_describe_phase(snapshot)}")
         + ("" if snapshot.loss is None else f", loss {snapshot.loss:.4g}")
         for snapshot in snapshots
         if snapshot.status == "running"
     ]
     return "; ".join((describe_progress(snapshots, elapsed_s, remaining_s), *running[:RUNS_IN_SUMMARY]))
+
+
+def _describe_phase(snapshot: RunSnapshot) -> str:
+    """Return at which images a run is, with its speed if that is known; empty while the run makes updates."""
+    phase = snapshot.progress.phase if snapshot.progress else None
+    speed = f", {phase.images_per_s:,.1f} a second" if phase and phase.images_per_s else ""
+    return f"{snapshot.phase}{speed}" if snapshot.phase else ""
 
 
 class LiveView:

@@ -35,11 +35,15 @@ class RunSnapshot:
             return 1.0
         if self.status in ("missing", "outdated"):  # the run starts again, so its old progress does not count
             return 0.0
+        if self.progress and self.progress.share is not None:
+            return self.progress.share
         return self.progress.done / self.progress.total if self.progress and self.progress.total else 0.0
 
     @property
     def eta_s(self) -> float | None:
         """Return the seconds that the run still needs; None until its speed is known."""
+        if self.progress and self.progress.share is not None:
+            return self.progress.left_s
         if self.progress is None or not self.progress.steady_updates_per_s:
             return None
         return (self.progress.total - self.progress.done) / self.progress.steady_updates_per_s
@@ -48,10 +52,17 @@ class RunSnapshot:
     def loss(self) -> float | None:
         return self.progress.loss if self.progress else None
 
+    @property
+    def phase(self) -> str | None:
+        """Return at which images a running evaluation is, such as `features of train: 512 of 2,525 images`."""
+        phase = self.progress.phase if self.progress and self.status == "running" else None
+        return None if phase is None else f"{escape_controls(phase.name)}: {phase.done:,} of {phase.total:,} images"
+
     def describe(self) -> str:
-        """Return the run's title and, while it is running, its loss and remaining time as far as they are known."""
+        """Return the run's title and, while it is running, its phase, loss and remaining time, if known."""
         parts = [run_title(self.run)]
         if self.status == "running":
+            parts += [] if self.phase is None else [self.phase]
             parts += [] if self.loss is None else [f"loss {self.loss:.4g}"]
             parts += [] if self.eta_s is None else [format_time_left(self.eta_s)]
         return ", ".join(parts)

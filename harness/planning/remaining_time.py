@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Sequence
 
 from harness.planning.progress import RunSnapshot
+from harness.tracking.record import FINISHED_STATES
 
 # The speed counts as known MIN_WATCHED_S after the first progress, if MIN_FRACTION of the work has been done since. A
 # sweep of days needs hours for that, so LONG_WATCHED_S is always enough.
@@ -26,7 +27,8 @@ class RemainingTime:
         """Take note of the progress, and return the seconds that are left; None if it is too early to say.
 
         The speed is that of the later half of the time since the first progress, so that the time in which processes
-        start and compile does not count.
+        start and compile does not count. If all that is left are running evaluations, they know their own ends better,
+        because they time each of their phases.
         """
         self._done_hours |= _done_hours_by_key(snapshots)
         done = sum(self._done_hours.values())
@@ -36,6 +38,11 @@ class RemainingTime:
         self._recent.append((elapsed_s, done))
         while len(self._recent) > 2 and self._recent[1][0] <= (first_s + elapsed_s) / 2:
             self._recent.popleft()
+        unfinished = [snapshot for snapshot in snapshots if snapshot.status not in (*FINISHED_STATES, "failed")]
+        own_s = [one.progress.left_s for one in unfinished if one.status == "running" and one.progress]
+        known_s = [seconds for seconds in own_s if seconds is not None]
+        if unfinished and len(known_s) == len(unfinished):
+            return max(known_s)
         rest = sum((1 - snapshot.fraction_done) * snapshot.run.cost.device_hours for snapshot in snapshots)
         watched_s, watched_hours = elapsed_s - first_s, done - first_done
         needed_s = MIN_WATCHED_S if watched_hours >= MIN_FRACTION * (watched_hours + rest) else LONG_WATCHED_S

@@ -30,7 +30,6 @@ from harness.scheduling.rehearsal import assign_images, describe_duration
 from harness.scheduling.versions import package_versions
 from harness.specs.base import subject_key
 from harness.tracking.attempt import end_dead_attempt
-from harness.tracking.garbage_collection import delete_features
 from harness.tracking.git_commit import current_commit
 from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.runs_folder import RunsFolder
@@ -105,7 +104,6 @@ def execute_plan(
                 partial(usable_nodes, stop_file),
                 retries,
                 say,
-                partial(delete_features, site.runs, Path(scratch)),
             )
             scheduler.begun = set() if begun is None else begun
             scheduler.early_stoppers = early_stoppers = (

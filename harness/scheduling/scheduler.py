@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
@@ -58,15 +57,13 @@ class Scheduler(Searcher):
         usable_nodes: Callable[[], Mapping[str, NodeResources]],
         retries: RetryCounter,
         say: Callable[[str], None],
-        on_unneeded: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Prepare to start the runs in `missing`; `read_status` reads the state of a run from disk.
 
         The attribute `begun` contains the keys of all runs that were passed to Tune so far.
 
         `demands` maps the key of each run to the resources that the run needs. `usable_nodes` returns the nodes that
-        are alive. When the driver starts, the nodes that are alive must be large enough for every run. `on_unneeded` is
-        called with the key of a run or encoder as soon as all runs in `missing` that depend on it have finished.
+        are alive. When the driver starts, the nodes that are alive must be large enough for every run.
 
         The objects in the attribute `early_stoppers` pause and stop the trainings of searches. The attribute `dropped`
         contains the keys of the trainings that they have stopped, and of their evaluations.
@@ -76,7 +73,6 @@ class Scheduler(Searcher):
         self._demands, self._capacity = demands, ClusterCapacity(usable_nodes())
         self._unplaceable: set[ResourceDemand] = set()
         self._nodes_polled_at = time.monotonic()
-        self._on_unneeded, self._dependents = on_unneeded, Counter(key for run in missing for key in run.spec.needs)
         self._features = {run.key: run.spec.shared_features for run in missing}
         self._companions: dict[str, list[PlannedRun]] = {}
         self._slots: dict[str, tuple[WorkerSlot, ...]] = {}
@@ -220,10 +216,6 @@ class Scheduler(Searcher):
             return
         # a diverged run counts as finished too, because an evaluation can choose the best of the remaining candidates
         self._finished.add(run.key)
-        for key in run.spec.needs:
-            self._dependents[key] -= 1
-            if not self._dependents[key]:
-                self._on_unneeded(key)
         if state == "diverged":  # after a diverged pretraining, there is no encoder to evaluate
             self._drop_evaluations(run.key)
 

@@ -108,8 +108,6 @@ class RunSpec(Spec):
     # whether this run is one of several candidates from which the best is selected; if it diverges, the runs that
     # depend on it can still start
     is_candidate: ClassVar[bool] = False
-    # whether the run stores image features with its encoder; a sweep deletes them after the last run with this encoder
-    caches_features: ClassVar[bool] = False
     # whether the notes on a table give the result of the untrained encoder in this evaluation
     has_untrained_baseline: ClassVar[bool] = False
 

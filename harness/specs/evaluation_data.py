@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+# the central square of an image that is evaluated: its side is 224/256 of the image's shorter side, or all of it
+Crop = Literal["224/256", "largest"]
+
 
 @dataclass(frozen=True, kw_only=True)
 class EvaluationData:

@@ -8,10 +8,10 @@ from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EvaluationConfig, EvaluationSpec, Precision, Spec
+from harness.specs.base import EvaluationConfig, EvaluationSpec, Precision, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import CentreCropData
+from harness.specs.evaluation_data import CentreCropData, Crop
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -22,6 +22,8 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
         neighbours: the numbers of voting images to try.
         temperature: the weight of a vote is exp(cosine similarity / temperature).
         precision: the precision of the encoder, in which the features of the training images are also stored.
+        crop: the central square that the encoder gets: `224/256` of the shorter side, as in the linear evaluation, or
+            the `largest` one, as in the logistic regression.
 
     """
 
@@ -33,6 +35,7 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
     neighbours: tuple[int, ...]
     temperature: float
     precision: Precision
+    crop: Crop = neutral("224/256")
 
     has_untrained_baseline: ClassVar[bool] = True
 
@@ -42,14 +45,18 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
         encoder, forward = costs.encoder_cost(shape)
         data, facts = self.data, DATASETS[self.data.dataset]
         train, scored = facts.images(data.train), facts.images(data.select) + facts.images(data.test)
-        return Workload(shape, 2.0 * ((train + scored) * forward + scored * train * encoder.features), 0)
+        flops = 2.0 * ((train + scored) * forward + scored * train * encoder.features)
+        return Workload(shape, flops, 0, self._value_bytes * (train + scored) * encoder.features)
+
+    @property
+    def _value_bytes(self) -> int:
+        return PARAMETER_BYTES // 2 if self.precision in ("bfloat16", "float16") else PARAMETER_BYTES
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory for a forward pass and for the features of all training images, which each GPU has."""
         encoder = costs.encoders[self.workload_shape(others, self.data.image_size).encoder]
-        value_bytes = PARAMETER_BYTES / 2 if self.precision in ("bfloat16", "float16") else PARAMETER_BYTES
         features = DATASETS[self.data.dataset].images(self.data.train) * encoder.features
-        return super().gpu_bytes(costs, others, workers, recomputes) + value_bytes * features
+        return super().gpu_bytes(costs, others, workers, recomputes) + self._value_bytes * features
 
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "class")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import ClassVar, Literal, Self
+from typing import Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
@@ -58,8 +58,6 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
     subject: str
     data: CentreCropData
     strengths: RegularisationRange
-
-    caches_features: ClassVar[bool] = True
 
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the operations of the fits.

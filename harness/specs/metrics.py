@@ -84,6 +84,8 @@ METRICS: dict[str, Metric] = {
             # knn
             Metric("knn_imagenet.top1", "Top-1", "percent", 1, guesses=1),
             Metric("knn_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+            Metric("transfer_knn.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("transfer_knn.top5", "Top-5", "percent", 1, guesses=5),
             # logistic
             Metric("transfer.top1", "Top-1", "percent", 1, guesses=1),
             Metric("transfer.mean_per_class", "Mean per class", "percent", 1, guesses=1),

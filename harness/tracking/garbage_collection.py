@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness.core.atomic_write import stale_temporary_files
 from harness.tracking.attempt import find_busy_attempts
-from harness.tracking.lease import find_abandoned, is_abandoned
+from harness.tracking.lease import find_abandoned
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.record_file import read_record_file
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RECORD_FILE, RunsFolder, last_attempt_folder
@@ -83,18 +83,6 @@ def driver_is_running(ray: Path) -> bool:
     """Return whether a sweep is running, which is the case if a process still renews the lease of a sweep's folder."""
     sweeps = set(ray.glob("*"))
     return find_abandoned(sweeps) != sweeps
-
-
-def delete_features(runs: RunsFolder, own_folder: Path, encoder: str) -> None:
-    """Delete the cached features of an encoder, unless another sweep is running, which may be about to use them.
-
-    `own_folder` is the temporary folder of the sweep that calls this function. If the features cannot be deleted, they
-    remain until `harness gc` deletes them.
-    """
-    with suppress(OSError):
-        folder = runs.attempt_folder(encoder) / FEATURES_FOLDER
-        if folder.exists() and all(is_abandoned(sweep) for sweep in own_folder.parent.glob("*") if sweep != own_folder):
-            shutil.rmtree(folder)
 
 
 def _idle_runs(runs: RunsFolder) -> Iterator[tuple[Path, Record | None]]:

@@ -60,10 +60,10 @@ def prepare_device(precision: Precision, device: torch.device) -> None:
     # search for the fastest kernels once, which is worthwhile because all batches have the same size
     torch.backends.cudnn.benchmark = True
     if device.type == "cpu":
-        _keep_freed_memory()
+        keep_freed_memory()
 
 
-def _keep_freed_memory() -> None:
+def keep_freed_memory() -> None:
     """Make the C library keep memory that was freed, because every update needs the same amount of memory again.
 
     Getting new memory from the operating system takes at least a twentieth of the time of an update. C libraries

@@ -22,10 +22,13 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_labels
 from harness.evaluation import feature_cache as room
-from harness.evaluation.feature_cache import FeatureCache, NonFiniteFeaturesError
+from harness.evaluation import frozen_encoder
+from harness.evaluation.feature_cache import Extraction, FeatureCache, NonFiniteFeaturesError
+from harness.evaluation.scorer import CROP_PARAMS
 from harness.models.resnet import ResNet
 from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks
+from harness.training.loop import Stopped
 from tests.support.ranks import preloaded_process_context
 
 CPU = torch.device("cpu")
@@ -48,11 +51,12 @@ class Counted:
     def __init__(self, seed: int = 0) -> None:
         self.images, self.modes = 0, set[bool]()
         self.net = encoder(seed)
-        self.net.register_forward_hook(self._count)
 
-    def _count(self, module: torch.nn.Module, _given: Any, out: Tensor) -> None:
-        self.images += len(out)
-        self.modes.update(each.training for each in module.modules())
+        def count(module: torch.nn.Module, _given: Any, out: Tensor) -> None:
+            self.images += len(out)
+            self.modes.update(each.training for each in module.modules())
+
+        self.net.register_forward_hook(count)  # a copy of the encoder would call a method on a copy of this object
 
 
 def store(folder: Path, counted: Counted, dataset: Dataset, size: int = 16, **changes: Any) -> FeatureCache:
@@ -153,6 +157,40 @@ def test_changed_input_gives_new_features(
     assert before.exists()
 
 
+@pytest.mark.parametrize("other", [Extraction(crop="224/256"), Extraction(precision="bfloat16")], ids=["crop", "bits"])
+def test_another_crop_or_precision_gives_new_features(other: Extraction, digits: Dataset, tmp_path: Path) -> None:
+    """Check that features of another crop or precision are not mistaken for the cached ones, and are cached too."""
+    first = kept(store(tmp_path, Counted(), digits), "valid")
+    counted = Counted()
+    made, read = (kept(store(tmp_path, counted, digits, extraction=other), "valid") for _ in range(2))
+    assert counted.images == 200
+    assert torch.equal(made.values, read.values)
+    assert not torch.equal(made.values.float(), first.values)
+
+
+@pytest.mark.parametrize("killed", [False, True], ids=["stopped", "killed"])
+def test_an_interrupted_split_continues(
+    killed: bool, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that saved images are not computed again, that the features are the same, and that no part remains."""
+    monkeypatch.setattr(frozen_encoder, "LARGEST_BATCH", 32)
+    monkeypatch.setattr(room, "PART_INTERVAL_S", 0.0 if killed else 1e9)
+    whole, first, second = kept(store(tmp_path / "whole", Counted(), digits), "valid"), Counted(), Counted()
+
+    def stopping() -> bool:
+        if killed and first.images == 96:
+            raise KeyboardInterrupt
+        return first.images == 96
+
+    with pytest.raises(KeyboardInterrupt if killed else Stopped):
+        store(tmp_path / "cut", first, digits, extraction=Extraction(stopping=stopping)).prepare("valid")
+    continued = kept(store(tmp_path / "cut", second, digits), "valid")
+    assert second.images == 200 - (64 if killed else 96)
+    assert torch.equal(continued.values, whole.values)
+    assert torch.equal(continued.labels, whole.labels)
+    assert len(list((tmp_path / "cut").iterdir())) == 1
+
+
 def cut_off(path: Path) -> None:
     """Truncate a file, as a full disk or an interrupted copy does."""
     os.truncate(path, path.stat().st_size // 2)
@@ -230,7 +268,7 @@ def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
     beton, indices = Beton(flowers.beton_path("valid")), flowers.positions("valid")
     heights, widths = beton.heights[indices], beton.widths[indices]
     assert (heights != widths).any()
-    drawn = room._centre_crop(range(0), indices, heights, widths)[0]
+    drawn = CROP_PARAMS[Extraction().crop](heights, widths)
     side = np.minimum(heights, widths)
     np.testing.assert_array_equal(drawn.height, side)
     np.testing.assert_array_equal(drawn.width, side)

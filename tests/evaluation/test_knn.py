@@ -11,7 +11,8 @@ import torch
 from sklearn.neighbors import KNeighborsClassifier
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation import knn
+from harness.evaluation import frozen_encoder, knn
+from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.knn import FeatureBank
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult
@@ -57,7 +58,9 @@ def scored(digits: Dataset, folder: Path, network: ResNet | None = None) -> Eval
         precision="float32",
     )
     world = torch.distributed.get_world_size() if torch.distributed.is_initialized() else 1
-    return knn.evaluate_knn(spec, network or encoder(), digits, Ranks.split(world), Seal(folder))
+    ranks = Ranks.split(world)
+    store = FeatureCache(None, network or encoder(), digits, 16, ranks, pytest.fail, Extraction(crop=spec.crop))
+    return knn.evaluate_knn(spec, store, ranks, Seal(folder))
 
 
 @pytest.mark.parametrize("chunk", [7, 100, 1 << 14])
@@ -90,9 +93,11 @@ def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path
 def test_a_bank_in_float16(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that features in float16 are stored with 16 bits, and classify like scikit-learn with those of float32."""
     # convolutions in float16 are slow on a CPU, and tests/training/test_loss_scaling.py checks their features
-    monkeypatch.setattr(knn, "frozen_features", lambda network, view, _precision: network(view).detach())
+    monkeypatch.setattr(frozen_encoder, "forward_in_precision", lambda network, view, _precision: network(view))
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid")}
-    classifier = knn.KnnClassifier(encoder().eval(), "float16", digits, 16, TEMPERATURE, Ranks.split(1))
+    ranks, extraction = Ranks.split(1), Extraction(crop="224/256", precision="float16")
+    store = FeatureCache(None, encoder(), digits, 16, ranks, pytest.fail, extraction)
+    classifier = knn.KnnClassifier(store, TEMPERATURE, ranks)
     assert classifier.bank.features.dtype == torch.float16
     expected = 100 * reference(5).fit(*seen["train"]).score(*seen["valid"])
     # rounding may exchange neighbours that are almost equally near, which decides a few of the images

@@ -26,7 +26,8 @@ from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import scorer
-from harness.evaluation.linear import LinearEvaluation, classification_losses, frozen_features
+from harness.evaluation.frozen_encoder import prepare_for_inference
+from harness.evaluation.linear import LinearEvaluation, classification_losses
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.models.resnet import ResNet
@@ -220,16 +221,16 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     crops = crop_and_resize(pixels, draws, spec.data.image_size)
     views = augment.make_views(crops, draws, digits.mean, digits.std)
     assert torch.equal(labels, torch.from_numpy(beton.labels[chosen]))
-    torch.testing.assert_close(features, frozen_features(encoder().eval(), views, "float32"), rtol=1e-5, atol=1e-5)
+    torch.testing.assert_close(features, encoder().eval()(views).detach(), rtol=1e-5, atol=1e-5)
 
 
 def test_the_precision_of_features() -> None:
     """Check that features are computed in the requested precision, and returned in float32."""
     net, view = encoder().eval(), torch.randn(8, 3, 16, 16, generator=torch.Generator().manual_seed(0))
-    exact = frozen_features(net, view, "float32")
+    exact = prepare_for_inference(net, view.device, "float32")(view)
     seen: set[torch.dtype] = set()
     net.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
-    features = frozen_features(net, view, "bfloat16")
+    features = prepare_for_inference(net, view.device, "bfloat16")(view)
     assert seen == {torch.bfloat16}
     assert features.dtype == torch.float32
     assert not torch.equal(features, exact)
@@ -305,8 +306,8 @@ def test_a_resumed_evaluation_gives_the_same_results(spec: LinearSpec, digits: D
 
 def test_the_encoder_is_frozen(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that the encoder is always in eval mode, and that its weights and running statistics never change."""
-    before = encoder().state_dict()
     task = begun(spec, digits)
+    before = {name: value.clone() for name, value in task.encoder.state_dict().items()}
     modes: set[bool] = set()
     task.encoder.register_forward_hook(lambda module, *_: modes.update(m.training for m in module.modules()))
     run(task, tmp_path / "checkpoints")

@@ -19,7 +19,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
-from harness.evaluation import feature_cache as features_room
+from harness.evaluation import scorer
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures, NonFiniteFeaturesError
 from harness.evaluation.logistic import Solver, log_spaced_strengths
 from harness.evaluation.logistic_regression.solver import LogisticFit, fit_regularisation_path
@@ -123,12 +123,12 @@ def test_the_test_split_is_opened_only_after_the_choice(
     """Check that the features of the test split are computed only after the selection has been written to disk."""
     opened: list[tuple[str, bool]] = []
 
-    class Spy(features_room.Loader):
+    class Spy(scorer.Loader):
         def __init__(self, beton: Path, *rest: Any) -> None:
             opened.append((beton.name, (tmp_path / "selection.json").exists()))
             super().__init__(beton, *rest)
 
-    monkeypatch.setattr(features_room, "Loader", Spy)
+    monkeypatch.setattr(scorer, "Loader", Spy)
     logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
     assert opened == [("train.beton", False), ("train.beton", False), ("test.beton", True)]
 

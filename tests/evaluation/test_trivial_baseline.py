@@ -95,6 +95,8 @@ def test_a_run_records_its_flags(
     write_spec(runs, subject)
     spec = replace(spec, subject=run_key(subject), learning_rates=(1e-9, 0.5, 1e-8), epochs=4)
     assert execute_run(write_spec(runs, spec), place).flags == {"grid_edge": True}
-    monkeypatch.setattr("harness.evaluation.linear.forward_in_precision", lambda encoder, view, _: 0 * encoder(view))
+    monkeypatch.setattr(
+        "harness.evaluation.frozen_encoder.forward_in_precision", lambda encoder, view, _: 0 * encoder(view)
+    )
     blind = execute_run(write_spec(runs, replace(spec, learning_rates=(0.5,), epochs=1)), place)
     assert set(blind.flags) == {f"trivial.linear_imagenet.{name}" for name in ("top1", "top5", "valid.top1")}

@@ -82,7 +82,7 @@ class Graph:
 
     def kept_bytes(self, keys: Collection[str]) -> int:
         known = {**self.subjects, **self.specs}
-        kept = (self.specs[key] for key in keys if self.specs[key].kind not in ("finetune", "segmentation", "logistic"))
+        kept = (self.specs[key] for key in keys if self.specs[key].kind not in ("finetune", "segmentation"))
         return sum(spec.workload(read_network_costs(), known).kept_bytes for spec in kept)
 
 

@@ -11,7 +11,6 @@ from harness.config.expand import expand_table
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.wall_time import GpuAllocation, simulate_schedule
-from harness.specs.base import subject_key
 
 
 def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], now: float) -> int:
@@ -20,7 +19,7 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
     for run in todo:
         start, end = times[run.key]
         size += run.cost.temporary_bytes * (start <= now < end)
-        needed = {"finetune": run.key, "logistic": subject_key(run.spec)}.get(run.kind)
+        needed = run.key if run.kind == "finetune" else None
         last = max((times[other.key][1] for other in todo if needed in other.spec.needs), default=math.inf)
         size += run.cost.kept_bytes * (start <= now < last)
     return size

@@ -44,7 +44,7 @@ class Tune:
     def __init__(self, plan: Plan, finished: set[str], demand: ResourceDemand = ONE) -> None:
         self.on_disk: dict[str, RunStatus] = {}
         self.nodes = {"node": {"CPU": float(len(plan.missing))}}
-        self.retries, self.said, self.unneeded = FakeRetryCounter(), list[str](), list[str]()
+        self.retries, self.said = FakeRetryCounter(), list[str]()
         self.scheduler = Scheduler(
             plan.missing,
             finished,
@@ -53,7 +53,6 @@ class Tune:
             lambda: self.nodes,
             self.retries,  # type: ignore[arg-type]  # `FakeRetryCounter` has the methods that the scheduler calls
             self.said.append,
-            self.unneeded.append,
         )
         self.runs = {run.key: run for run in plan.runs}
         self.started: list[PlannedRun] = []
@@ -162,19 +161,6 @@ def test_a_choice_waits_for_all_its_candidates(tuned: Tune) -> None:
     tuned.end(choice, "done")
     assert tuned.ask() == Searcher.FINISHED
     assert (tuned.scheduler.failed, tuned.scheduler.skipped) == ([], [])
-
-
-def test_runs_that_nothing_needs_any_more_are_named_once(tuned: Tune) -> None:
-    """Check that the scheduler names an encoder after its last evaluation, and candidates after their choice."""
-    pretraining = tuned.ask()
-    tuned.end(pretraining, "done")
-    first, second = tuned.ask(), tuned.ask()
-    tuned.end(first, "done")
-    assert tuned.unneeded == [], "the other candidate still needs the encoder"
-    tuned.end(second, "done")
-    assert tuned.unneeded == [pretraining.key]
-    tuned.end(tuned.ask(), "done")
-    assert sorted(tuned.unneeded) == sorted([pretraining.key, first.key, second.key])
 
 
 def test_a_choice_with_a_failed_candidate_is_skipped(tuned: Tune) -> None:

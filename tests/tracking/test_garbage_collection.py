@@ -19,7 +19,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt
-from harness.tracking.garbage_collection import delete_features, find_garbage, find_unreferenced_runs
+from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
 from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
@@ -94,23 +94,6 @@ def test_features_are_deleted_after_the_last_evaluation(
         one.remove()
     assert all((folder.parent / "encoder.safetensors").exists() for folder in folders)
     assert list(find_garbage(runs, tmp_path / "ray", {keys[0]})) == []
-
-
-def test_a_sweep_deletes_features_only_if_no_other_sweep_is_running(runs: RunsFolder, tmp_path: Path) -> None:
-    """Check that a sweep deletes cached features, but neither while another sweep is running, nor if storage fails."""
-    own, other = tmp_path / "ray" / "sweep-1", tmp_path / "ray" / "sweep-2"
-    features = runs.attempt_folder("encoder") / FEATURES_FOLDER
-    for folder in (own, other, features):
-        folder.mkdir(parents=True)
-    write_lease(own)
-    write_lease(other)
-    delete_features(runs, own, "encoder")
-    assert features.exists(), "the other sweep may need the features"
-    (other / "lease.json").unlink()
-    delete_features(runs, own, "encoder")
-    assert not features.exists()
-    features.write_text("")  # a file cannot be deleted like a folder
-    delete_features(runs, own, "encoder")
 
 
 def test_a_run_that_no_table_needs_is_listed_with_its_features(

@@ -14,7 +14,7 @@ from torch import Tensor
 from harness.config.expand import expand_table
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.finetune import Finetuning
-from harness.evaluation.linear import frozen_features
+from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet, Stem
 from harness.training import compilation, loss_scaling
@@ -184,7 +184,9 @@ def test_evaluations_in_float16(digits: Dataset) -> None:
     """Check that frozen features follow those of float32, and that fine-tuning scales its loss and saves the scale."""
     torch.manual_seed(5)
     encoder, (view, _) = ResNet("resnet_tiny", 1, "batch"), noise_views(8)
-    half, single = (frozen_features(copy.deepcopy(encoder).eval(), view, name) for name in ("float16", "float32"))
+    half, single = (
+        prepare_for_inference(copy.deepcopy(encoder), view.device, name)(view) for name in ("float16", "float32")
+    )
     assert 0 < (half - single).norm() < LOSS * single.norm()
     spec = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").replicates[0].candidates[0]
     task = Finetuning(replace(spec, precision="float16"), encoder, digits, Ranks.join(spec.batch, spec.batch))

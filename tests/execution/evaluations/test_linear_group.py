@@ -16,6 +16,7 @@ import pytest
 import torch
 import torch.multiprocessing
 
+from harness.evaluation import frozen_encoder
 from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.seal import Seal, Selection
 from harness.execution import active_run, evaluate, run_observer
@@ -163,8 +164,8 @@ def test_the_shared_encoder_is_compiled_once(
         compiled.append(encoder)
         return encoder
 
-    monkeypatch.setattr(evaluate, "all_ranks_can_compile", lambda *_: True)
-    monkeypatch.setattr(evaluate, "compile_encoder", compile_encoder)
+    monkeypatch.setattr(frozen_encoder, "all_ranks_can_compile", lambda *_: True)
+    monkeypatch.setattr(frozen_encoder, "compile_encoder", compile_encoder)
     keys = [put(runs, spec) for spec in (plain, clipped)]
     assert execute_run(keys[0], place, keys[1:]).state == "done"
     assert len(compiled) == 1

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 import torch
@@ -20,6 +21,7 @@ from harness.execution.run import execute_run
 from harness.execution.standalone import train_spec_file
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
+from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.specs.pretraining import PretrainSpec
@@ -41,7 +43,7 @@ def logistic(dataset: str = "digits", subject: str = run_key(SUBJECT), count: in
     return logistic_spec(dataset, DATASETS[dataset], subject, RegularisationRange(count=count, low=1e-1, high=1e3))
 
 
-def ended(runs: RunsFolder, place: RunContext, spec: LogisticSpec) -> Record:
+def ended(runs: RunsFolder, place: RunContext, spec: LogisticSpec | KnnSpec) -> Record:
     """Execute the evaluation of an untrained encoder and return its record."""
     write_spec(runs, SUBJECT)
     return execute_run(write_spec(runs, spec), place)
@@ -84,6 +86,23 @@ def test_evaluations_of_an_encoder_share_its_features(runs: RunsFolder, place: R
     assert second.key != first.key
     assert [file.stat().st_mtime_ns for file in files] == written
     assert sorted((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir()) == files
+
+
+@pytest.mark.parametrize("knn_first", [False, True])
+def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder, place: RunContext) -> None:
+    """Check that the second of a logistic regression and a nearest-neighbour evaluation computes no features."""
+    fits = logistic()
+    shared: dict[str, Any] = {"evaluation_version": 1, "subject": fits.subject, "data": fits.data, "crop": "largest"}
+    votes = KnnSpec(
+        kind="knn", evaluation="transfer_knn", neighbours=(5,), temperature=0.07, precision="float32", **shared
+    )
+    written = []
+    for spec in (votes, fits) if knn_first else (fits, votes):
+        assert ended(runs, place, spec).state == "done"
+        files = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir()
+        written.append({file: file.stat().st_mtime_ns for file in files})
+    assert len(written[0]) == 3
+    assert written[0] == written[1]
 
 
 def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext) -> None:

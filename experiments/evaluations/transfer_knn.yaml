@@ -1,0 +1,10 @@
+# The nearest-neighbour classifier of knn_imagenet.yaml on the features of transfer_linear.yaml: whichever of the two
+# evaluations comes second finds the features of the first, and computes none. The BYOL paper has no such evaluation.
+kind: knn
+evaluation: transfer_knn
+evaluation_version: 1
+data: {dataset: food101, train: train, select: valid, test: test, image_size: 224}
+crop: largest
+neighbours: [20, 200]
+temperature: 0.07
+precision: float32

@@ -1,0 +1,97 @@
+"""Compute features with a frozen encoder as fast as its device allows; bench/frozen.py measures the gain on a CPU."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+
+import torch
+from torch import Tensor
+
+from harness.core.devices import is_accelerator
+from harness.models.encoder import Encoder
+from harness.models.folding import fold_norms
+from harness.models.resnet import ResNet
+from harness.specs.base import Precision
+from harness.training.batches import noise_images
+from harness.training.compilation import CompileOptions, all_ranks_can_compile, compile_encoder
+from harness.training.precision import forward_in_precision, keep_freed_memory
+
+# The pixels that each thread of a CPU gets in one pass. With more, the activations no longer fit into the cache; with
+# fewer, the time goes into reading the weights.
+PASS_PIXELS = 4 * 224 * 224
+LARGEST_BATCH = 256
+PASSES_PER_BATCH = 4  # on a CPU; progress is reported after each batch, so a batch should take only seconds
+
+
+class FrozenEncoder(Encoder):
+    """An encoder that computes in a given precision without gradients, and on a CPU divides batches into passes."""
+
+    def __init__(self, network: Encoder, precision: Precision) -> None:
+        super().__init__()
+        self.network, self.features, self._precision = network, network.features, precision
+        self.eval()
+
+    @torch.no_grad()
+    def forward(self, x: Tensor) -> Tensor:
+        """Return the features of any number of images on the encoder's device, in the dtype of the images."""
+        with float32_inference() if self._precision == "float32" else nullcontext():
+            if is_accelerator(x.device):
+                return forward_in_precision(self.network, x, self._precision)
+            passes = x.split(images_per_pass(x.shape[2] * x.shape[3]))
+            return torch.cat([forward_in_precision(self.network, part, self._precision) for part in passes])
+
+
+def prepare_for_inference(
+    encoder: Encoder,
+    device: torch.device,
+    precision: Precision = "float32",
+    compile_for: tuple[int, int, CompileOptions] | None = None,
+) -> FrozenEncoder:
+    """Freeze an encoder, move it to the device, and return its fastest form there; its weights do not change.
+
+    Args:
+        encoder: The encoder. One that this function has returned is returned as it is.
+        device: The device on which the images will be.
+        precision: The precision in which the features are computed.
+        compile_for: The number of images in a batch, their size and the options, if compilation would pay off. All
+            processes must then call this function together. If compilation fails, the encoder runs uncompiled.
+
+    """
+    if isinstance(encoder, FrozenEncoder):
+        return encoder
+    network = encoder.to(device).eval().requires_grad_(False)
+    if not is_accelerator(device):
+        keep_freed_memory()
+        if isinstance(network, ResNet):  # on a GPU, the compiler merges the norms with their neighbours
+            network = fold_norms(network)
+    if compile_for is not None:
+        images, size, options = compile_for
+        if all_ranks_can_compile(device, options):
+            images = images if is_accelerator(device) else min(images, images_per_pass(size * size))
+            view = noise_images((images, 3, size, size), 0, device, torch.float32)
+            network = compile_encoder(network, view, precision, options)
+    return FrozenEncoder(network, precision)
+
+
+def images_per_pass(pixels: int) -> int:
+    """Return how many images with this number of pixels a CPU passes through an encoder together."""
+    return max(1, PASS_PIXELS * torch.get_num_threads() // pixels)
+
+
+def images_per_batch(size: int, device: torch.device) -> int:
+    """Return how many images of this height and width to read together for a network that is not being trained."""
+    if is_accelerator(device):
+        return LARGEST_BATCH
+    return min(LARGEST_BATCH, PASSES_PER_BATCH * images_per_pass(size * size))
+
+
+@contextmanager
+def float32_inference() -> Iterator[None]:
+    """Inside a `with` block, compute in full single precision and deterministically, also on a GPU.
+
+    The precision matters: if the regularisation is as weak as 1e-6, classifiers also use components of the features
+    that are smaller than the rounding errors of bfloat16.
+    """
+    with torch.no_grad(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=False):
+        yield

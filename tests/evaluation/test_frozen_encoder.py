@@ -1,0 +1,104 @@
+"""Test that the fast form of a frozen encoder computes the plain one's features, on a CPU and on an accelerator."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation import frozen_encoder, scorer
+from harness.evaluation.feature_cache import Extraction, FeatureCache
+from harness.evaluation.frozen_encoder import prepare_for_inference
+from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
+from harness.models.norm import Norm, find_batch_norms
+from harness.models.resnet import ResNet
+from harness.training.compilation import CompileOptions
+from harness.training.distributed import CPU, Ranks
+from harness.training.prefetch import Prefetcher
+from tests.support.centre_features import reference_features
+
+
+def trained(name: str = "resnet_tiny", norm: Norm = "batch") -> ResNet:
+    """Return an encoder in which no norm has its initial scales, biases and statistics."""
+    torch.manual_seed(0)
+    network = ResNet(name, norm=norm).eval()
+    for value in network.state_dict().values():
+        if value.ndim == 1:
+            value.uniform_(0.5, 1.5)
+    return network
+
+
+@pytest.mark.parametrize(
+    ("name", "norm", "conventions"),
+    [
+        ("resnet50", "batch", DEEPMIND_CONVENTIONS),
+        ("resnet_tiny", "batch", SIMCLR_CONVENTIONS),
+        ("resnet_tiny", "group", TORCH_CONVENTIONS),
+    ],
+)
+def test_folded_norms_give_the_same_features(name: str, norm: Norm, conventions: EncoderConventions) -> None:
+    """Check that no batch norm is left, that the features are the same in float64, and that the original is intact."""
+    network, view = trained(name, norm).double(), torch.randn(2, 3, 32, 32, dtype=torch.float64)
+    conventions.apply_to(network)
+    expected = network(view).detach()
+    frozen = prepare_for_inference(network, CPU, "float64")
+    assert not find_batch_norms(frozen)
+    torch.testing.assert_close(frozen(view), expected, rtol=1e-9, atol=1e-9)
+    assert torch.equal(network(view), expected)
+
+
+@pytest.mark.parametrize(("images", "passes"), [(1, [1] * 7), (3, [3, 3, 1]), (100, [7])])
+def test_features_do_not_depend_on_the_pass(images: int, passes: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a CPU divides a batch into passes by the number of pixels, which changes only the rounding."""
+    monkeypatch.setattr(frozen_encoder, "PASS_PIXELS", images * 16 * 16)
+    monkeypatch.setattr(torch, "get_num_threads", lambda: 1)
+    network, view, seen = trained(), torch.randn(7, 3, 16, 16), list[int]()
+    expected = network(view).detach()
+    network.register_forward_hook(lambda _module, _given, out: seen.append(len(out)))
+    torch.testing.assert_close(prepare_for_inference(network, CPU)(view), expected, rtol=1e-5, atol=1e-5)
+    assert seen == passes
+
+
+def test_features_on_an_accelerator(accelerator: ModuleType, digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that an accelerator gets whole batches through the prefetcher, and computes the features of the CPU."""
+    expected, labels = reference_features("valid", digits, trained(), 16)
+    monkeypatch.setattr(frozen_encoder, "PASS_PIXELS", 1)
+    ranks = Ranks.split(1, accelerator.DEVICE)
+    network, seen, prefetched = trained(), list[int](), list[torch.device]()
+
+    def prefetch(batches: Any, device: torch.device) -> Prefetcher[Any]:
+        prefetched.append(device)
+        return Prefetcher(batches, device)
+
+    monkeypatch.setattr(scorer, "Prefetcher", prefetch)
+    network.register_forward_hook(lambda _module, _given, out: seen.append(len(out)))
+    found = FeatureCache(None, network, digits, 16, ranks, pytest.fail, Extraction(crop="224/256")).take("valid")
+    assert (seen, prefetched, found.values.device.type) == ([200], [accelerator.DEVICE], accelerator.DEVICE.type)
+    assert (found.values.cpu() - expected).abs().max() < 1e-5 * expected.abs().max()
+    assert found.labels.tolist() == labels.tolist()
+
+
+@pytest.mark.slow
+def test_a_compiler_that_fails_costs_no_features(
+    digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that the encoder of a large dataset is compiled, and runs uncompiled with a note if that fails."""
+
+    def refuse(_graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Any:
+        raise NotImplementedError("no such kernel")
+
+    monkeypatch.setattr("harness.training.compilation.can_compile_kernels", lambda _device: True)
+    monkeypatch.setattr("harness.evaluation.feature_cache.COMPILED_FROM_IMAGES", 1000)
+    notes: list[str] = []
+    extraction = Extraction(compile_options=CompileOptions(notes.append, tmp_path / "failure", backend=refuse))
+    found, expected = (
+        FeatureCache(None, trained(), digits, 16, Ranks.split(1), pytest.fail, how).take("valid")
+        for how in (extraction, None)
+    )
+    assert [note.startswith("the encoder cannot be compiled") for note in notes] == [True]
+    assert torch.equal(found.values, expected.values)
