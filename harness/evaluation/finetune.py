@@ -18,8 +18,9 @@ from harness.evaluation.work_meter import WorkMeter
 from harness.methods.base import Outputs
 from harness.methods.supervised import Supervised
 from harness.models import norm
+from harness.models.encoder import Encoder
+from harness.models.foreign_norm import adopt_batch_norms
 from harness.models.heads import Classifier
-from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors, save_tensors
 from harness.specs.datasets import DATASETS
 from harness.specs.finetune import FinetuneSpec
@@ -28,6 +29,7 @@ from harness.training.distributed import Ranks
 from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
 from harness.training.precision import parameter_dtype
+from harness.training.random_layers import seed_random_layers
 from harness.training.schedules import cosine_decay, peak_learning_rate, total_updates
 
 
@@ -80,7 +82,7 @@ class Finetuning(FinetuneTask[Classifier]):
     name = "finetune"
 
     def __init__(
-        self, spec: FinetuneSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+        self, spec: FinetuneSpec, encoder: Encoder, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
     ) -> None:
         check_every_class_occurs(dataset, spec.data.train)
         self.spec, self._dataset = spec, dataset
@@ -89,6 +91,7 @@ class Finetuning(FinetuneTask[Classifier]):
         total = count_updates(spec, feed.images)
         torch.manual_seed(spec.seed)
         network = Classifier(encoder, dataset.classes)
+        adopt_batch_norms(network)
         network.to(ranks.device, parameter_dtype(spec.precision)).train()
         if spec.statistics_steps is not None:
             norm.set_momentum(network, batch_norm_momentum(spec.statistics_steps, feed.images, spec.batch))
@@ -99,6 +102,7 @@ class Finetuning(FinetuneTask[Classifier]):
         return cosine_decay(step, self.total, peak_learning_rate(self.spec.learning_rate, self.spec.batch))
 
     def update(self, step: int, batch: TrainingBatch) -> None:
+        seed_random_layers(self.spec.seed, step, self.ranks.plan.rank)
         self.train_on(step, batch.labelled_groups(), batch.images)
         if self.spec.hopeless_points is not None and self.state.step == max(1, self.total // 2):
             self._end_if_hopeless(self.spec.hopeless_points)
@@ -131,7 +135,7 @@ class Finetuning(FinetuneTask[Classifier]):
 
 
 def load_finetuned_test(
-    spec: FinetuneSpec, encoder: ResNet, path: Path, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+    spec: FinetuneSpec, encoder: Encoder, path: Path, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
 ) -> Callable[[], dict[str, float]]:
     """Load a network that `save_network` has written, and return the function that tests it."""
     network = Classifier(encoder, dataset.classes)

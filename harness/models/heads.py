@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from torch import Tensor, nn
 
+from harness.models.encoder import Encoder
 from harness.models.norm import Norm, build_norm
 from harness.models.resnet import ResNet, initialise_weights, scale_weights, set_residual_scales
 from harness.specs.pretraining import ModelSpec
@@ -68,7 +69,7 @@ class EncoderWithProjector(nn.Module):
 class Classifier(nn.Module):
     """The encoder f and a linear layer that classifies its output, for training on labels."""
 
-    def __init__(self, encoder: ResNet, classes: int) -> None:
+    def __init__(self, encoder: Encoder, classes: int) -> None:
         super().__init__()
         self.encoder = encoder
         self.classifier = nn.Linear(encoder.features, classes)

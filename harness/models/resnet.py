@@ -271,3 +271,8 @@ def set_residual_scales(network: nn.Module, scale: float) -> None:
         if isinstance(block, BasicBlock | Bottleneck):
             last_norm = block.bn2 if isinstance(block, BasicBlock) else block.bn3
             nn.init.constant_(last_norm.get_parameter("weight"), scale)
+
+
+def find_foreign_encoders(network: nn.Module) -> list[Encoder]:
+    """Return the encoders in `network` that are not our ResNets, and about whose layers nothing is known."""
+    return [module for module in network.modules() if isinstance(module, Encoder) and not isinstance(module, ResNet)]

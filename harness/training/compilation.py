@@ -21,9 +21,10 @@ from torch.nn import functional as F
 
 from harness.core.atomic_write import write_atomically
 from harness.core.devices import can_compile_kernels, compiler_warning
+from harness.models.encoder import Encoder
 from harness.models.heads import MLP
-from harness.models.norm import find_batch_norms
-from harness.models.resnet import BasicBlock, Bottleneck, ResNet, Stem, set_residual_scales
+from harness.models.norm import BatchNorm, find_batch_norms
+from harness.models.resnet import BasicBlock, Bottleneck, Stem, find_foreign_encoders, set_residual_scales
 from harness.specs.base import Precision
 from harness.training.distributed import gather_objects, world_and_rank
 from harness.training.loss_scaling import MIN_SCALE
@@ -173,7 +174,7 @@ def compile_networks(state: TrainingState, backend: Backend = "inductor") -> Non
 
 
 @torch.no_grad()
-def compile_encoder(encoder: ResNet, view: Tensor, precision: Precision, options: CompileOptions) -> ResNet:
+def compile_encoder(encoder: Encoder, view: Tensor, precision: Precision, options: CompileOptions) -> Encoder:
     """Return a compiled copy of a frozen encoder; if its output differs on any rank, note it and return the encoder."""
     forget_other_forms(("frozen", repr(encoder), view.shape, precision))
     fast = copy.deepcopy(encoder)
@@ -234,6 +235,7 @@ def _find_gradient_fault(network: nn.Module, view: Tensor, precision: Precision,
 def _gradients(network: nn.Module, view: Tensor, precision: Precision, scale: float = 1.0) -> list[Tensor]:
     """Return each parameter's gradient of `scale` times the mean squared output of a network for `view`."""
     network.zero_grad()
+    torch.manual_seed(0)  # both copies must drop the same values
     with autocast_networks(precision, view.device):
         output = network(view)
     (scale * output.float().square().mean()).backward()
@@ -255,9 +257,21 @@ def _compile_blocks(network: nn.Module, backend: Backend) -> None:
     for block in network.modules():
         if isinstance(block, COMPILED_BLOCKS):
             block.compile(fullgraph=True, dynamic=False, backend=backend)
+    for encoder in find_foreign_encoders(network):
+        torch._inductor.config.fallback_random = True  # dropout then draws the same masks as without compilation
+        for block in _find_repeated_blocks(encoder):
+            block.compile(dynamic=False, backend=backend)  # code that torch cannot trace runs as it is
     batches = _EqualBatches()
     network.register_forward_pre_hook(batches.fill_up)
     network.register_forward_hook(batches.cut)
+
+
+def _find_repeated_blocks(module: nn.Module, is_listed: bool = False) -> list[nn.Module]:
+    """Return the blocks of a foreign network: the innermost members of lists that consist of several layers."""
+    is_list = isinstance(module, nn.Sequential | nn.ModuleList)
+    inner = [block for child in module.children() for block in _find_repeated_blocks(child, is_list)]
+    is_block = is_listed and not isinstance(module, nn.ModuleList | BatchNorm) and len(list(module.children())) > 1
+    return inner or ([module] if is_block else [])
 
 
 class _EqualBatches:

@@ -112,17 +112,20 @@ class Ranks:
         """The group of all processes; None if there is only one process."""
         return dist.group.WORLD if self.plan.world > 1 else None
 
-    def average_gradients(self, parameters: Sequence[Tensor]) -> AbstractContextManager[None]:
+    def average_gradients(
+        self, parameters: Sequence[Tensor], in_same_order: bool = True
+    ) -> AbstractContextManager[None]:
         """Return a context in which the gradients of a backward pass are averaged over all processes.
 
         The loss of each process is a mean over its own images, so the averaged gradient is that of the whole batch.
+        Unless all processes compute their gradients `in_same_order`, these are sent only after the backward pass.
         """
         # If ranks share statistics in several groups, gradients are averaged only after the backward pass, which itself
         # exchanges data within these groups. With NCCL, torch's documentation of new_group forbids operations of two
         # groups at the same time, because the ranks could block each other. NCCL_LAUNCH_ORDER_IMPLICIT would order the
         # operations, but torch does not promise that the order suffices.
         one_group = self.group is None or self.group is self.world_group
-        return average_gradients(parameters, self.plan.world, during_backward=one_group)
+        return average_gradients(parameters, self.plan.world, during_backward=one_group and in_same_order)
 
     def average(self, value: Tensor) -> Tensor:
         """Return the mean of a value over all processes, for reports; no gradients are passed back."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import math
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from typing import Any
 
@@ -13,6 +14,7 @@ from torch import Tensor, nn
 
 from harness.methods.base import Method
 from harness.models import norm
+from harness.models.resnet import find_foreign_encoders
 from harness.specs.base import Precision
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.distributed import Ranks
@@ -47,6 +49,8 @@ class TrainingState:
         self.method, self.optimizer = method.train(), build_optimizer(optimizer, method)
         self.learning_rate, self.total, self.ranks = learning_rate, total, ranks
         self.step = 0  # the number of finished updates
+        # a foreign network may leave parameters unused, and not the same ones in every process or update
+        self.may_skip_layers = bool(find_foreign_encoders(method))
         self.loss_scaler = LossScaler(ranks.device) if precision == "float16" else None
         method.autocast = partial(autocast_networks, precision, ranks.device)
         method.gather, method.offset = ranks.gather, ranks.plan.offset
@@ -67,6 +71,16 @@ class TrainingState:
     def trained_parameters(self) -> list[nn.Parameter]:
         """Return the parameters that the optimizer changes."""
         return [parameter for parameter in self.method.parameters() if parameter.requires_grad]
+
+    def clear_gradients(self) -> None:
+        """Forget the last gradients. If layers may be skipped, theirs are 0, so that all processes exchange them."""
+        self.optimizer.zero_grad(set_to_none=True)
+        for parameter in self.trained_parameters() if self.may_skip_layers else ():
+            parameter.grad = torch.zeros_like(parameter)
+
+    def average_gradients(self) -> AbstractContextManager[None]:
+        """Return a context in which the gradients of a backward pass are averaged over all processes."""
+        return self.ranks.average_gradients(self.trained_parameters(), in_same_order=not self.may_skip_layers)
 
     def join_views(self) -> None:
         """From now on, pass all views through each network in a single batch, each with its own statistics."""

@@ -22,12 +22,12 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
     """
     method, optimizer, ranks, scaler = state.method, state.optimizer, state.ranks, state.loss_scaler
 
-    optimizer.zero_grad(set_to_none=True)
+    state.clear_gradients()
     losses, outputs = [], []
     for number, group in enumerate(groups, start=1):
         loss, output = method.loss(*group)
         # the processes exchange their gradients once, during the last backward pass
-        with ranks.average_gradients(state.trained_parameters()) if number == len(groups) else nullcontext():
+        with state.average_gradients() if number == len(groups) else nullcontext():
             (loss / len(groups)).backward(scaler.scale if scaler else None)  # only float16 scales the gradients
         losses.append(loss.detach())
         outputs.append({name: tensor.detach() for name, tensor in output.items()})

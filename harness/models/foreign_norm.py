@@ -1,0 +1,72 @@
+"""Replace the batch norms of torch and timm by ours, so that a foreign network is trained like our own.
+
+torch's batch norm knows nothing of views or of other processes, and changes its running statistics in every forward
+pass. The replacement keeps the names of all tensors, so a trained network can be loaded into the original one.
+"""
+
+from __future__ import annotations
+
+from torch import Tensor, nn
+from torch.nn.modules.batchnorm import _BatchNorm
+
+from harness.core.errors import ConfigError
+from harness.models.norm import BATCH_STATISTICS, BatchNorm
+
+_PLAIN_FORWARDS = (_BatchNorm.forward, nn.SyncBatchNorm.forward)
+# timm's batch norms that go on with `drop` and `act`; they are known by name, because importing timm takes seconds
+_TIMM_FORWARDS = ("BatchNormAct2d.forward", "SyncBatchNormAct.forward")
+
+
+class AdoptedBatchNorm(BatchNorm):
+    """Our batch norm with the tensors and the epsilon of a foreign one, followed by the activation that it may have.
+
+    The momentum is ours, because it belongs to the protocol of a training and not to the network.
+    """
+
+    def __init__(self, foreign: _BatchNorm) -> None:
+        super().__init__(foreign.num_features, eps=foreign.eps)
+        assert foreign.running_mean is not None
+        self.num_features = foreign.num_features
+        for name, buffer in foreign.named_buffers(recurse=False):
+            self.register_buffer(name, buffer)
+        for name in BATCH_STATISTICS:
+            setattr(self, name, foreign.running_mean.new_zeros(1, self.num_features))
+        self.bias = foreign.bias
+        if foreign.affine:
+            self.weight = foreign.weight
+        else:
+            del self.weight
+            self.register_buffer("weight", foreign.running_mean.new_ones(self.num_features), persistent=False)
+        has_activation = type(foreign).forward not in _PLAIN_FORWARDS
+        self.drop = foreign.get_submodule("drop") if has_activation else nn.Identity()
+        self.act = foreign.get_submodule("act") if has_activation else nn.Identity()
+        self.train(foreign.training)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Normalise an input of the shape (B, C, ...), and apply the activation."""
+        y: Tensor = self.act(self.drop(super().forward(x)))
+        return y
+
+
+def adopt_batch_norms(network: nn.Module) -> None:
+    """Replace every foreign batch norm inside `network`; raise ConfigError if one computes what ours cannot."""
+    adopted: dict[nn.Module, AdoptedBatchNorm] = {}  # a layer that is used in two places must remain one layer
+    for name, layer in list(network.named_modules(remove_duplicate=False)):
+        if not isinstance(layer, _BatchNorm):
+            continue
+        if problem := _find_obstacle(layer):
+            remedy = "evaluate it frozen, or use torch.nn.BatchNorm2d with running statistics"
+            raise ConfigError(f"the encoder cannot be trained, because its batch norm {name!r} {problem}", remedy)
+        if layer not in adopted:
+            adopted[layer] = AdoptedBatchNorm(layer)
+        parent, _, attribute = name.rpartition(".")
+        setattr(network.get_submodule(parent), attribute, adopted[layer])
+
+
+def _find_obstacle(layer: _BatchNorm) -> str | None:
+    """Return why our batch norm cannot stand in for a layer; None if it can."""
+    forward = type(layer).forward
+    is_from_timm = forward.__module__.startswith("timm.") and forward.__qualname__ in _TIMM_FORWARDS
+    if forward not in _PLAIN_FORWARDS and not is_from_timm:
+        return "has a forward method of its own"
+    return "keeps no running statistics" if layer.running_mean is None else None
