@@ -44,6 +44,7 @@ from torch.utils.flop_counter import flop_registry
 
 from harness.config.expand import expand_table
 from harness.models.resnet import count_parameters
+from harness.planning.cost_model import read_network_costs
 from harness.planning.host_time import host_update_s
 from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import PretrainSpec
@@ -377,7 +378,12 @@ def main() -> None:
     if chosen.scaling:
         rows = list(
             scaling(
-                kernels, collectives, chosen.images, GPUS[chosen.scaling], 4096, host_update_s(spec, spec.model.encoder)
+                kernels,
+                collectives,
+                chosen.images,
+                GPUS[chosen.scaling],
+                4096,
+                host_update_s(spec, read_network_costs().encoders[f"{spec.model.encoder}_x1"].depth),
             )
         )
         for line in (rows[0].keys(), ["---"] * len(rows[0]), *(row.values() for row in rows)):

@@ -29,7 +29,7 @@ from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
 from harness.scheduling.demand import RehearsedRuns
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
+from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -110,10 +110,11 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
     for file in (*site.home.glob("mlflow.db*"), site.home / KILLED_FILE):
         file.unlink(missing_ok=True)
     for key, subject in plan.subjects.items():
-        encoder = real.attempt_folder(key) / "encoder.safetensors"
-        if subject.is_imported and encoder.exists():
+        if subject.is_imported and real.attempt_folder(key).is_dir():
             site.runs.attempt_folder(key).mkdir(parents=True)
-            (site.runs.attempt_folder(key) / encoder.name).symlink_to(encoder)
+            for file in real.attempt_folder(key).iterdir():  # the weights, and the definition of a foreign network
+                if file.is_file() and file.name != RECORD_FILE:
+                    (site.runs.attempt_folder(key) / file.name).symlink_to(file)
     return plan_runs(short, profile, site, measured=False)
 
 

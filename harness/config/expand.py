@@ -21,6 +21,7 @@ from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.base import EncoderSpec, RunSpec
+from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.run_key import run_key
 
 NO_EVALUATION = "none"
@@ -122,7 +123,7 @@ def needs_feature_maps(table: str) -> bool:
     """Return whether a table of the paper has a dense task, for which pooled features are not enough."""
     names = {cell.evaluation_name for cell in list_cells(*read_table_file(table))} - {NO_EVALUATION}
     kinds = (read_experiment_file("evaluations", name).data.get("kind") for name in names)
-    return any(kind in ("segmentation", "detection", "depth") for kind in kinds)
+    return any(EVALUATION_CONFIGS[kind].needs_feature_maps for kind in kinds if kind in EVALUATION_CONFIGS)
 
 
 def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionContext) -> Iterator[CellReplicate]:
@@ -136,6 +137,10 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
         if cell.evaluation_name == NO_EVALUATION
         else build_evaluation(cell, encoder.image_sizes, context)
     )
+    if evaluation is not None and evaluation.needs_feature_maps and not encoder.spec.has_feature_maps:
+        problem = f"evaluation '{cell.evaluation_name}' needs the feature maps of a plain ResNet"
+        remedy = "use this encoder for linear evaluation, nearest neighbours, transfer or fine-tuning"
+        raise ConfigError(f"cell '{cell.name}': {problem}, which the encoder '{cell.imported}' lacks", remedy)
     seeds_vary_evaluation = context.table.seeds_of == "evaluation"
     if seeds_vary_evaluation and not hasattr(evaluation, "seed"):
         problem = f"evaluation '{cell.evaluation_name}' has no seed, but the table's seeds_of requires one"

@@ -32,7 +32,7 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
         if replicate.evaluation_key != replicate.subject_key:
             signatures = [_rehearsal_signature(run) for run in (replicate.evaluation, *candidates[:1])]
-            signature = f"{subject.kind} {subject.architecture} {signatures}"
+            signature = f"{subject.kind} {subject.architecture} {subject.cost_name} {signatures}"
             short = _short_evaluation(replicate.evaluation, replicate.candidates, key)
             evaluation, candidates = evaluations.setdefault(signature, short)
         return replace(

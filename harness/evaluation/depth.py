@@ -101,7 +101,7 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
 
 def decoder_filters(encoder: ResNet) -> tuple[int, ...]:
     """Return the number of filters in each up-projection, which is proportional to the encoder's number of features."""
-    return tuple(number * encoder.features // RESNET50_FEATURES for number in UP_PROJECTION_FILTERS)
+    return tuple(max(1, number * encoder.features // RESNET50_FEATURES) for number in UP_PROJECTION_FILTERS)
 
 
 HUBER_THRESHOLD_FRACTION = 0.2  # errors above this fraction of the largest error in the batch are squared

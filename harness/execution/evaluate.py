@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
+from harness.core.errors import ConfigError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
 from harness.evaluation.depth import DepthTraining
@@ -33,6 +34,7 @@ from harness.evaluation.selection import (
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
+from harness.models.resnet import ResNet
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import Precision
 from harness.specs.candidate import as_candidate
@@ -141,20 +143,28 @@ def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
 
 def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:
     """Train a candidate and score it on the held-out split."""
-    encoder, meter = load_encoder(run.runs, spec.subject), _expect_scoring(run, run.dataset, spec.data.select)
+    encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.select)
     return run.train_and_score(SegmentationTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_detection(run: ActiveRun, spec: DetectionSpec) -> Record:
     """Train a detector and test it."""
-    encoder, meter = load_encoder(run.runs, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
+    encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
     return run.train_and_score(DetectionTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
     """Train a depth network and test it."""
-    encoder, meter = load_encoder(run.runs, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
+    encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
     return run.train_and_score(DepthTraining(spec, encoder, run.dataset, run.ranks, meter))
+
+
+def _load_resnet(run: ActiveRun, key: str) -> ResNet:
+    """Load the encoder of a dense task; tables refuse other encoders earlier, but `harness train` takes any spec."""
+    encoder = load_encoder(run.runs, key)
+    if not isinstance(encoder, ResNet):
+        raise ConfigError(f"{run.spec.kind} needs the feature maps of a plain ResNet, which the encoder {key} lacks")
+    return encoder
 
 
 def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:

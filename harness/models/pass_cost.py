@@ -9,32 +9,46 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.autograd.graph import saved_tensors_hooks
+from torch.nn import functional as F
+from torch.nn.attention import SDPBackend, sdpa_kernel
+from torch.overrides import TorchFunctionMode
+from torch.utils.flop_counter import FlopCounterMode
 
 from harness.models.resnet import ResNet
 
 
-def count_multiply_adds(module: nn.Module, input_shape: tuple[int, ...]) -> int:
-    """Return the multiply-adds of all convolutions and linear layers in one forward pass in evaluation mode.
+def count_multiply_adds(module: nn.Module, input_shape: tuple[int, ...], device: str = "meta") -> int:
+    """Return the multiply-adds of all convolutions, matrix products and attention in a forward pass in evaluation mode.
 
-    The forward pass runs on torch's meta device, which computes only the shapes of tensors, so it is fast for any size
-    of image. `input_shape` includes the batch size.
+    torch's meta device computes only the shapes of tensors, so it is fast for any size of image. `input_shape` includes
+    the batch size.
     """
-    shadow = copy.deepcopy(module).to("meta").eval()
-    total = 0
+    shadow = copy.deepcopy(module).to(device).eval().requires_grad_(False)
+    # torch's counter does not know the kernel of attention for CPUs, but sees the products of which attention consists
+    with torch.no_grad(), sdpa_kernel(SDPBackend.MATH), FlopCounterMode(display=False) as counter:
+        shadow(torch.zeros(input_shape, device=device))
+    return int(counter.get_total_flops()) // 2
 
-    def count(layer: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> None:
-        nonlocal total
-        # A convolution needs, for each output value, one multiply-add for each weight of the output channel. A
-        # transposed convolution needs, for each input value, one multiply-add for each weight of the input channel.
-        values = inputs[0] if isinstance(layer, nn.ConvTranspose2d) else output
-        total += values.numel() * layer.get_parameter("weight")[0].numel()
+
+def count_depth(module: nn.Module) -> int:
+    """Return the number of convolutions and linear layers outside of shortcuts, plus one for a classifier."""
+    layers = (name for name, layer in module.named_modules() if isinstance(layer, nn.Conv2d | nn.Linear))
+    return 1 + sum("downsample" not in name.split(".") for name in layers)
+
+
+def count_largest_map_bytes(module: nn.Module, image_shape: tuple[int, ...], device: str = "meta") -> int:
+    """Return the bytes of the largest tensor that a layer returns for one image, in float32."""
+    shadow, sizes = copy.deepcopy(module).to(device).eval(), [0]
+
+    def note(_layer: nn.Module, _inputs: object, output: object) -> None:
+        if isinstance(output, Tensor):
+            sizes.append(4 * output.numel())
 
     for layer in shadow.modules():
-        if isinstance(layer, nn.Conv2d | nn.ConvTranspose2d | nn.Linear):
-            layer.register_forward_hook(count)
+        layer.register_forward_hook(note)
     with torch.no_grad():
-        shadow(torch.empty(input_shape, device="meta"))
-    return total
+        shadow(torch.zeros((1, *image_shape), device=device))
+    return max(sizes)
 
 
 def count_recomputation_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> int:
@@ -55,19 +69,42 @@ def count_recomputation_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> 
     return inputs + max(insides)
 
 
+class _KeptByAttention(torch.autograd.Function):
+    """Keeps for the backward pass what a GPU's kernel for attention keeps: its inputs and its output."""
+
+    @staticmethod
+    def forward(ctx: Any, query: Tensor, key: Tensor, value: Tensor) -> Tensor:
+        # the kernel stores the heads of a token side by side, so that joining the heads needs no copy
+        output = query.new_zeros(*query.shape[:-3], query.shape[-2], query.shape[-3], value.shape[-1]).transpose(-2, -3)
+        ctx.save_for_backward(query, key, value, output)
+        return output
+
+
+class _FusedAttention(TorchFunctionMode):
+    """Leaves out the matrix of all pairs of tokens, which attention keeps on the meta device but not on a GPU."""
+
+    def __torch_function__(self, function: Any, _types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if function is F.scaled_dot_product_attention and len(args) >= 3 and args[0].ndim > 2:
+            return _KeptByAttention.apply(*args[:3])
+        return function(*args, **(kwargs or {}))
+
+
 def _whole(network: Any, images: Tensor) -> object:
     return network(images)
 
 
 def count_activation_bytes(
-    module: nn.Module, image_shape: tuple[int, ...], forward: Callable[[Any, Tensor], object] = _whole
+    module: nn.Module,
+    image_shape: tuple[int, ...],
+    forward: Callable[[Any, Tensor], object] = _whole,
+    device: str = "meta",
 ) -> int:
     """Return the memory in bytes that training keeps for each image until the backward pass, in float32.
 
     The memory of parameters is not included. The result is the memory for three images minus the memory for two, which
     leaves out tensors whose size does not depend on the number of images.
     """
-    shadow = copy.deepcopy(module).to("meta").train()
+    shadow = copy.deepcopy(module).to(device).train()
     parameters = {tensor.untyped_storage()._cdata for tensor in (*shadow.parameters(), *shadow.buffers())}
     totals = []
     for images in (2, 3):  # batch norm needs at least two images
@@ -78,7 +115,7 @@ def count_activation_bytes(
             storages[storage._cdata] = storage  # keep a reference to the memory, so that its address is not used again
             return tensor
 
-        with torch.enable_grad(), saved_tensors_hooks(note, lambda tensor: tensor):
-            forward(shadow, torch.empty((images, *image_shape), device="meta"))
+        with torch.enable_grad(), _FusedAttention(), saved_tensors_hooks(note, lambda tensor: tensor):
+            forward(shadow, torch.zeros((images, *image_shape), device=device))
         totals.append(sum(storage.nbytes() for at, storage in storages.items() if at not in parameters))
     return totals[1] - totals[0]

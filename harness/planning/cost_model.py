@@ -8,10 +8,11 @@ from functools import cache
 
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import project_root
+from harness.planning.cost_cache import CountingCostTable
 from harness.planning.host_time import count_passes, host_update_s
 from harness.planning.machines import Machine
 from harness.specs.base import RunSpec, Spec
-from harness.specs.costs import CostTable, EncoderCost, MissingCostError, WorkloadShape
+from harness.specs.costs import CostTable, WorkloadShape
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
 
@@ -70,48 +71,19 @@ class RunCost:
 
 @cache
 def read_network_costs() -> CostTable:
-    """Read experiments/costs.yaml; a test compares the numbers in this file with the real networks."""
-    return document_to_dataclass(CostTable, read_yaml(project_root() / "experiments" / "costs.yaml"))
+    """Return the costs of all networks; those that experiments/costs.yaml lacks are counted when they are needed."""
+    return document_to_dataclass(CountingCostTable, read_yaml(project_root() / "experiments" / "costs.yaml"))
 
 
 def _traffic(shape: WorkloadShape) -> float:
     """Return the bytes of activations per operation of an encoder, as a multiple of those of a ResNet-50."""
 
-    def bytes_a_multiply_add(encoder: EncoderCost, image_size: int) -> float:
-        nearest = min(encoder.kept_bytes, key=lambda size: abs(size - image_size))
-        return encoder.kept_bytes[nearest] / encoder.multiply_adds[nearest]
+    def bytes_a_multiply_add(shape: WorkloadShape) -> float:
+        encoder = read_network_costs().encoder(shape)
+        nearest = min(encoder.kept_bytes, key=lambda size: abs(size - shape.image_size))
+        return encoder.kept_bytes[nearest] / max(1, encoder.multiply_adds[nearest])
 
-    encoders = read_network_costs().encoders
-    return bytes_a_multiply_add(encoders[shape.encoder], shape.image_size) / bytes_a_multiply_add(
-        encoders["resnet50_x1"], 224
-    )
-
-
-def _count_encoder_cost(shape: WorkloadShape) -> None:
-    """Add an encoder at an image size to `costs()`, after counting the operations of the network with torch.
-
-    experiments/costs.yaml lacks most imported encoders, and image sizes that only the user's own sweeps have.
-    """
-    import torch  # noqa: PLC0415  # takes seconds, and is rarely needed
-
-    from harness.interop.infer_architecture import build_imported_encoder  # noqa: PLC0415  # imports torch
-    from harness.models import pass_cost  # noqa: PLC0415  # imports torch
-
-    encoder, _, width = shape.encoder.rpartition("_x")
-    image_shape, known = (3, shape.image_size, shape.image_size), read_network_costs().encoders.get(shape.encoder)
-    with torch.device("meta"):
-        network = build_imported_encoder(encoder, int(width))
-    kept = pass_cost.count_activation_bytes(network, image_shape)
-    read_network_costs().encoders[shape.encoder] = EncoderCost(
-        parameters=sum(parameter.numel() for parameter in network.parameters()),
-        features=network.features,
-        recomputed=known.recomputed if known else pass_cost.count_recomputation_bytes(network, image_shape) / kept,
-        multiply_adds={
-            **(known.multiply_adds if known else {}),
-            shape.image_size: pass_cost.count_multiply_adds(network, (1, *image_shape)),
-        },
-        kept_bytes={**(known.kept_bytes if known else {}), shape.image_size: kept},
-    )
+    return bytes_a_multiply_add(shape) / bytes_a_multiply_add(shape._replace(encoder="resnet50_x1", image_size=224))
 
 
 def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpeeds) -> RunCost:
@@ -120,18 +92,14 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
     For an evaluation, `others` must contain the spec of the evaluated encoder. If the run trains the best of several
     candidates again, `others` must also contain the specs of all candidates.
     """
-    try:
-        work = spec.workload(read_network_costs(), others)
-    except MissingCostError as missing:
-        _count_encoder_cost(missing.shape)
-        work = spec.workload(read_network_costs(), others)
+    work = spec.workload(read_network_costs(), others)
     speed = speeds.speed(work.shape)
     hours = work.flops / (speed.tflops * 1e12 * 3600)
     cost = RunCost(work.shape, work.flops, hours, work.temporary_bytes, work.kept_bytes)
     if speeds.machine.memory_gb is None:
         return cost
-    training = spec.training_spec(others)
-    host_hours = training.updates * count_passes(training) * host_update_s(training, work.shape.encoder) / 3600
+    training, depth = spec.training_spec(others), read_network_costs().encoder(work.shape).depth
+    host_hours = training.updates * count_passes(training) * host_update_s(training, depth) / 3600
     if speed.runs:
         return replace(cost, host_hours=min(host_hours, hours))
     photographs = read_network_costs().photographs.get(spec.data.dataset)

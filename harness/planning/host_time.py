@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 from harness.specs.base import EndToEndSpec, RunSpec
 
 # MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
@@ -18,14 +16,12 @@ def count_passes(spec: RunSpec) -> int:
     return spec.update_batch // (spec.statistics_batch or spec.update_batch) if spec.is_pretraining else 1
 
 
-def host_update_s(spec: RunSpec, encoder: str) -> float:
+def host_update_s(spec: RunSpec, depth: int) -> float:
     """Return the seconds that each process of a run needs to issue one update with a single group of images.
 
-    The time is taken to be linear in the encoder's depth. An encoder without a depth in its name counts as a ResNet-18.
+    The time is taken to be linear in the encoder's depth (see `EncoderCost`), and at least that of a ResNet-18.
     A fine-tuning counts as three quarters of an update of BYOL, and a linear evaluation as one quarter.
     """
-    named = re.match(r"resnet(\d+)", encoder)
-    depth = int(named[1]) if named else 18
-    python_s = RESNET18_HOST_S + (RESNET50_HOST_S - RESNET18_HOST_S) * (depth - 18) / (50 - 18)
+    python_s = RESNET18_HOST_S + (RESNET50_HOST_S - RESNET18_HOST_S) * max(0, depth - 18) / (50 - 18)
     quarters = 4 if spec.is_pretraining else 3 if isinstance(spec, EndToEndSpec) else 1
     return (python_s + LAUNCH_S) * quarters / 4

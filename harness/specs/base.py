@@ -18,7 +18,6 @@ from harness.specs.costs import (
     NetworkCost,
     Workload,
     WorkloadShape,
-    transient_bytes,
     undo_bytes,
 )
 from harness.specs.datasets import DATASETS
@@ -87,6 +86,17 @@ class EncoderSpec(Spec):
     def architecture(self) -> tuple[str, int, NormType]:
         """Return the name and width of the encoder, and whether it uses batch norm or group norm."""
         raise NotImplementedError
+
+    @property
+    def cost_name(self) -> str:
+        """Return a name that is equal for encoders of equal cost, and from which the planner can build the network."""
+        encoder, width, _ = self.architecture
+        return f"{encoder}_x{width}"
+
+    @property
+    def has_feature_maps(self) -> bool:
+        """Return whether the encoder is one of our ResNets, whose stages the dense tasks need."""
+        return True
 
     @property
     def initial_seed(self) -> int | None:
@@ -199,15 +209,12 @@ class EvaluationSpec(RunSpec):
     def workload_shape(self, others: Mapping[str, Spec], image_size: int) -> WorkloadShape:
         subject = others[self.subject]
         assert isinstance(subject, EncoderSpec), "`subject` must be the key of an encoder"
-        encoder, width, _ = subject.architecture
-        return WorkloadShape(self.kind, f"{encoder}_x{width}", image_size, getattr(self, "precision", "float32"))
+        return WorkloadShape(self.kind, subject.cost_name, image_size, getattr(self, "precision", "float32"))
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         shape = self.workload(costs, others).shape
         images = self.update_batch / workers or INFERENCE_BATCH
-        return PARAMETER_BYTES * costs.encoders[shape.encoder].parameters + images * transient_bytes(
-            shape, INFERENCE_MAPS
-        )
+        return PARAMETER_BYTES * costs.encoder(shape).parameters + images * costs.transient_bytes(shape, INFERENCE_MAPS)
 
 
 class EndToEndSpec(EvaluationSpec):
@@ -277,7 +284,7 @@ class EndToEndSpec(EvaluationSpec):
         activations = (
             costs.activation_bytes(workload.shape) * ACTIVATION_FRACTIONS[self.precision] * self.activation_factor
         )
-        image = transient_bytes(workload.shape) + activations
+        image = costs.transient_bytes(workload.shape) + activations
         undo = undo_bytes(self.precision, workload.temporary_bytes // (PARAMETER_BYTES * self.checkpoint_copies))
         # a checkpoint contains everything that training keeps in memory besides activations
         return workload.temporary_bytes / 2 + max(image * self.batch / workers, undo)
@@ -288,6 +295,9 @@ class EndToEndSpec(EvaluationSpec):
 
 class EvaluationConfig:
     """The content of a file in experiments/evaluations: an evaluation, or several of which the best is selected."""
+
+    # whether the evaluation uses the stages of a ResNet, and not only the vector of features
+    needs_feature_maps: ClassVar[bool] = False
 
     def canonical(self) -> Self:
         return self

@@ -1,11 +1,9 @@
-"""Estimate the operations and the memory of a network from numbers in experiments/costs.yaml, without building it."""
+"""Estimate the operations and the memory of a network from counts that need no torch to be read."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
-
-from harness.core.errors import ConfigError
 
 PARAMETER_BYTES = 4
 # The memory for activations that are kept for the backward pass, as a fraction of the memory in float32.
@@ -17,30 +15,20 @@ ACTIVATION_FRACTIONS: dict[str, float] = {
     "float16": 0.515,
     "float64": 2.0,
 }
-# the memory that a training image needs besides its kept activations, as a multiple of the first layer's output
+# the memory that a training image needs besides its kept activations, as a multiple of the largest output of a layer
 TRAINING_MAPS = 2
 # without a backward pass, an image needs memory for a block's input and for the outputs of the block's layers;
-# INFERENCE_MAPS is this memory as a multiple of the first layer's output
+# INFERENCE_MAPS is this memory as a multiple of the largest output of a layer
 INFERENCE_MAPS = 4
-# the number of channels in the first layer of an encoder of width 1
-STEM_CHANNELS = 64
 
 
 class WorkloadShape(NamedTuple):
-    """The properties of a run that determine its speed. `encoder` contains name and width, as in `resnet50_x1`."""
+    """The properties of a run that determine its speed. `encoder` is a `cost_name`, such as `resnet50_x1`."""
 
     kind: str
     encoder: str
     image_size: int
     precision: str = "float32"
-
-
-class MissingCostError(ConfigError):
-    """Raised if experiments/costs.yaml lacks an encoder, or its cost at an image size; `shape` contains both."""
-
-    def __init__(self, shape: WorkloadShape) -> None:
-        super().__init__(f"experiments/costs.yaml: has no cost of {shape.encoder} at {shape.image_size} px")
-        self.shape = shape
 
 
 @dataclass(frozen=True)
@@ -71,16 +59,20 @@ class EncoderCost:
     """The size of an encoder, and what it costs to process one image. Costs are given for each image size.
 
     features: the number of values in the encoder's output.
+    depth: the number of convolutions and linear layers that follow each other, which is 50 for a ResNet-50.
     recomputed: the fraction of `kept_bytes` that remains if activations are computed again in the backward pass.
     multiply_adds: the multiply-adds of a forward pass.
     kept_bytes: the size of the activations that are kept for the backward pass, in float32.
+    map_bytes: the size of the largest output of a layer, in float32.
     """
 
     parameters: int
     features: int
+    depth: int
     recomputed: float
     multiply_adds: dict[int, int]
     kept_bytes: dict[int, int]
+    map_bytes: dict[int, int]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -107,7 +99,7 @@ class PhotographCost:
 
 @dataclass(frozen=True, kw_only=True)
 class CostTable:
-    """The content of experiments/costs.yaml.
+    """The costs that are known so far; the subclass in harness/planning/cost_cache.py counts all others.
 
     scenes: costs of detection, segmentation and depth networks, by kind of run and encoder.
     photographs: costs of reading photographs, by dataset.
@@ -117,20 +109,40 @@ class CostTable:
     scenes: dict[str, dict[str, DenseNetworkCost]]
     photographs: dict[str, PhotographCost]
 
+    def count_encoder(self, shape: WorkloadShape) -> EncoderCost:
+        """Return the cost of an encoder at an image size that the table lacks."""
+        raise NotImplementedError
+
+    def count_dense_network(self, shape: WorkloadShape, height: int, width: int) -> DenseNetworkCost:
+        """Return the cost of a detection, segmentation or depth network at an image size that the table lacks."""
+        raise NotImplementedError
+
     def encoder_cost(self, shape: WorkloadShape) -> tuple[EncoderCost, int]:
         """Return the cost of a run's encoder, and the multiply-adds of a forward pass at the run's image size."""
         cost = self.encoders.get(shape.encoder)
         if cost is None or shape.image_size not in cost.multiply_adds:
-            raise MissingCostError(shape)
+            counted = self.count_encoder(shape)
+            known = cost or counted
+            cost = self.encoders[shape.encoder] = replace(
+                known,
+                multiply_adds=known.multiply_adds | counted.multiply_adds,
+                kept_bytes=known.kept_bytes | counted.kept_bytes,
+                map_bytes=known.map_bytes | counted.map_bytes,
+            )
         return cost, cost.multiply_adds[shape.image_size]
+
+    def encoder(self, shape: WorkloadShape) -> EncoderCost:
+        """Return the cost of a run's encoder at one or more image sizes, which need not include that of the run."""
+        return self.encoders.get(shape.encoder) or self.encoder_cost(shape)[0]
 
     def dense_network_cost(self, shape: WorkloadShape, height: int, width: int) -> tuple[DenseNetworkCost, int]:
         """Return the cost of a run's detection, segmentation or depth network, and its multiply-adds for one image."""
-        size = f"{height}x{width}"
-        cost = self.scenes.get(shape.kind, {}).get(shape.encoder)
+        size, networks = f"{height}x{width}", self.scenes.setdefault(shape.kind, {})
+        cost = networks.get(shape.encoder)
         if cost is None or size not in cost.multiply_adds:
-            what = f"{shape.kind} by {shape.encoder} at {size} px"
-            raise ConfigError(f"experiments/costs.yaml: has no cost of {what}; count it with harness.models.pass_cost")
+            counted = self.count_dense_network(shape, height, width)
+            multiply_adds = (cost or counted).multiply_adds | counted.multiply_adds
+            cost = networks[shape.encoder] = replace(counted, multiply_adds=multiply_adds)
         return cost, cost.multiply_adds[size]
 
     def classifier_cost(self, shape: WorkloadShape, classes: int) -> NetworkCost:
@@ -140,20 +152,21 @@ class CostTable:
         return NetworkCost(shape, encoder.parameters + head, forward + head)
 
     def activation_bytes(self, shape: WorkloadShape) -> float:
-        """Return the bytes of activations that are kept for each image until the encoder's backward pass, in float32.
+        """Return the bytes of activations that are kept for an image until the encoder's backward pass, in float32."""
+        return _scale_to_size(self.encoder(shape).kept_bytes, shape.image_size)
 
-        If an image size is not listed in costs.yaml, the value of the nearest size is used, in proportion to the number
-        of pixels.
-        """
-        counted = self.encoders[shape.encoder].kept_bytes
-        nearest = min(counted, key=lambda size: abs(size - shape.image_size))
-        return counted[nearest] * (shape.image_size / nearest) ** 2
+    def transient_bytes(self, shape: WorkloadShape, maps: int = TRAINING_MAPS) -> float:
+        """Return the bytes that processing an image needs, besides the activations kept for the backward pass."""
+        return maps * _scale_to_size(self.encoder(shape).map_bytes, shape.image_size)
 
 
-def transient_bytes(shape: WorkloadShape, maps: int = TRAINING_MAPS) -> float:
-    """Return the bytes that processing an image needs, besides the activations that are kept for the backward pass."""
-    width = int(shape.encoder.rpartition("_x")[2])
-    return maps * PARAMETER_BYTES * STEM_CHANNELS * width * (shape.image_size / 2) ** 2
+def _scale_to_size(counted: dict[int, int], image_size: int) -> float:
+    """Return the bytes at an image size, from those at the nearest counted size in proportion to the pixels.
+
+    Only dense tasks have sizes that were not counted. Their encoders are ResNets, for which the proportion holds.
+    """
+    nearest = min(counted, key=lambda size: abs(size - image_size))
+    return counted[nearest] * (image_size / nearest) ** 2
 
 
 def undo_bytes(precision: str, parameters: int) -> int:

@@ -51,6 +51,7 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
     decay: Literal["cosine", "none"] = neutral("none")
     precision: Float32Precision = neutral("float32")
 
+    needs_feature_maps: ClassVar[bool] = True
     activation_factor: ClassVar[float] = (
         2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
     )

@@ -56,6 +56,7 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
     max_gradient_norm: float | None = neutral(None)
     precision: Float32Precision = neutral("float32")
 
+    needs_feature_maps: ClassVar[bool] = True
     activation_factor: ClassVar[float] = 1.5  # ASSUMED: a detector needs 1.5 times the encoder's memory for activations
 
     @property

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import ClassVar, Literal, Self
 
 from harness.specs.base import EncoderSpec, NormType, neutral
+from harness.specs.run_key import run_key
 
 Library = Literal["harness", "timm", "transformers", "python"]
 
@@ -48,8 +50,14 @@ class ImportedEncoderSpec(EncoderSpec):
         return self.encoder, self.width, self.norm
 
     @property
+    def cost_name(self) -> str:
+        """Return the name and width of a ResNet; another library's network can only be built from its run's folder."""
+        if self.library == "harness":
+            return super().cost_name
+        return f"{re.sub(r'[^A-Za-z0-9_.-]', '_', self.encoder)}@{run_key(self)}"
+
+    @property
     def has_feature_maps(self) -> bool:
-        """Return whether the encoder is one of our ResNets, whose stages the dense tasks need."""
         return self.library == "harness"
 
     @property

@@ -54,7 +54,7 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         """Return the GPU memory for a forward pass and for the features of all training images, which each GPU has."""
-        encoder = costs.encoders[self.workload_shape(others, self.data.image_size).encoder]
+        encoder = costs.encoder(self.workload_shape(others, self.data.image_size))
         features = DATASETS[self.data.dataset].images(self.data.train) * encoder.features
         return super().gpu_bytes(costs, others, workers, recomputes) + self._value_bytes * features
 

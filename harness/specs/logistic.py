@@ -82,7 +82,7 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
         The fits use only one GPU, even if several GPUs have computed the features.
         """
         encoder, facts = (
-            costs.encoders[self.workload_shape(others, self.data.image_size).encoder],
+            costs.encoder(self.workload_shape(others, self.data.image_size)),
             DATASETS[self.data.dataset],
         )
         images = facts.images(self.data.train) + facts.images(self.data.select)

@@ -19,7 +19,6 @@ from harness.specs.costs import (
     CostTable,
     Workload,
     WorkloadShape,
-    transient_bytes,
     undo_bytes,
 )
 from harness.specs.datasets import DATASETS
@@ -289,14 +288,12 @@ class PretrainSpec(EncoderSpec, RunSpec):
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
         state = PARAMETER_BYTES * (2 * online + target + similarities)
         activations = costs.activation_bytes(shape) * ACTIVATION_FRACTIONS[self.precision]
-        activations *= costs.encoders[shape.encoder].recomputed if recomputes else 1
-        passes = images * (self._view_count * activations + transient_bytes(shape))
+        activations *= costs.encoder(shape).recomputed if recomputes else 1
+        passes = images * (self._view_count * activations + costs.transient_bytes(shape))
         return state + max(passes, undo_bytes(self.precision, online))
 
     def _workload_shape(self) -> WorkloadShape:
-        return WorkloadShape(
-            self.kind, f"{self.model.encoder}_x{self.model.width}", self.data.image_size, self.precision
-        )
+        return WorkloadShape(self.kind, self.cost_name, self.data.image_size, self.precision)
 
     @property
     def _view_count(self) -> int:
@@ -304,7 +301,7 @@ class PretrainSpec(EncoderSpec, RunSpec):
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:
         """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""
-        encoder = costs.encoders[self._workload_shape().encoder]
+        encoder = costs.encoder_cost(self._workload_shape())[0]
         projector = _mlp_parameters((encoder.features, *self.model.projector))
         head = _mlp_parameters((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
         if self.objective.name == "supervised":

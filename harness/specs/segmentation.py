@@ -90,6 +90,8 @@ class SegmentationGrid(CandidateGrid):
     seed: int
     precision: Float32Precision = neutral("float32")
 
+    needs_feature_maps: ClassVar[bool] = True
+
     candidate_class: ClassVar[type[CandidateSpec]] = SegmentationSpec
 
     def varied_settings(self) -> Iterator[dict[str, Any]]:

@@ -12,6 +12,7 @@ from harness.commands import encoders
 from harness.config.expand import expand_table
 from harness.config.sweep_file import sweep_file_path, sweep_folder, sweep_names
 from tests.support import GOLDEN_FOLDER
+from tests.support.foreign_encoders import write_python_encoder
 from tests.support.runs.own_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
 
@@ -72,10 +73,14 @@ def test_a_plan_writes_nothing(
     assert " missing " in capsys.readouterr().out
 
 
-def test_a_sweep_that_cannot_be_planned_is_not_saved(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check a sweep whose settings are valid, but whose cost is unknown."""
-    assert main([*SWEEP, "--evaluate", "segmentation_voc", "--test", "all", "--set", "evaluate.crop=65"]) == 2
-    assert "has no cost of segmentation" in capsys.readouterr().err
+def test_a_sweep_that_cannot_be_planned_is_not_saved(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check a sweep whose settings are valid, but whose images are smaller than the encoder's first convolution."""
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+    file = write_python_encoder(Path("theirs.py"))
+    assert main(["evaluate", str(file), "--name", "mine", "--set", "evaluate.data.image_size=2"]) == 2
+    assert "cannot be computed for images of 2 px" in capsys.readouterr().err
     assert not sweep_folder("mine").exists()
 
 

@@ -97,12 +97,12 @@ def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys
     assert size_notes(capsys) == said * 2
 
 
-def describe_import(name: str, size: int) -> None:
+def describe_import(name: str, size: int, library: str = "harness") -> None:
     """Write the description of an imported ResNet-18 that was trained at `size` pixels."""
     settings = {"encoder": "resnet18", "width": 1, "padding": "torch", "tensors_sha256": "0" * 64}
     folder = project_root() / "experiments" / "imported"
     folder.mkdir(exist_ok=True)
-    (folder / f"{name}.yaml").write_text(yaml.safe_dump({**settings, "pretraining_size": size}))
+    (folder / f"{name}.yaml").write_text(yaml.safe_dump({**settings, "library": library, "pretraining_size": size}))
 
 
 @pytest.mark.parametrize("values", ["paper", "profile"])
@@ -133,3 +133,14 @@ def test_imported_encoders_have_no_pretraining_to_change(capsys: pytest.CaptureF
     describe_import("theirs", 32)
     assert main(["evaluate", "theirs", "--set", "data.image_size=32", "--plan"]) == 2
     assert "settings of the evaluation begin with `evaluate.`" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("evaluation", ["segmentation_voc", "detection_voc", "depth_nyu"])
+def test_dense_tasks_refuse_encoders_without_feature_maps(evaluation: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a dense task takes an imported ResNet, and refuses another library's network before anything runs."""
+    describe_import("theirs", 224)
+    write_sweep(encoders=["theirs"], evaluate=evaluation)
+    assert expand_table("mine", "laptop").replicates
+    describe_import("theirs", 224, library="timm")
+    assert main(["plan", "mine"]) == 2
+    assert "needs the feature maps of a plain ResNet, which the encoder 'theirs' lacks" in capsys.readouterr().err

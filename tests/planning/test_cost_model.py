@@ -3,37 +3,38 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 import torch
-from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
 from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
-from harness.core.errors import ConfigError
-from harness.evaluation.depth import decoder_filters
-from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
+from harness.models.faster_rcnn import FasterRCNN
 from harness.models.heads import Classifier
-from harness.models.pass_cost import count_activation_bytes, count_multiply_adds, count_recomputation_bytes
-from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ENCODERS, ResNet
 from harness.planning import cost_model
+from harness.planning.cost_counter import count_dense_network, count_encoder
 from harness.planning.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
 from harness.planning.machines import OF_CPU_PEAK, Machine
-from harness.specs.costs import WorkloadShape
+from harness.specs.costs import CostTable, WorkloadShape
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import TEST_REGIONS, DetectionSpec
+from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import PASSES_PER_FIT
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.segmentation import SegmentationSpec
 from harness.specs.untrained import UntrainedEncoderSpec
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.runs.small_pretrainings import initial_state
 
 MACHINE = Machine(device="device", reported=("A Device",), peak_tflops={"float32": 2.0 / OF_CPU_PEAK})
 SCALE = MachineSpeeds(MACHINE)
+LISTED = read_network_costs.__wrapped__()  # a copy to which no test has added counts
+NO_RUNS = RunsFolder(Path("unused"))
 IMAGES = 1297  # images of the digits dataset in the splits train and valid
 
 
@@ -41,33 +42,29 @@ IMAGES = 1297  # images of the digits dataset in the splits train and valid
     "name",
     [
         pytest.param(name, marks=pytest.mark.slow if name == "resnet18_x1" else pytest.mark.calibrate)
-        for name in read_network_costs().encoders
+        for name in LISTED.encoders
     ],
 )
 def test_costs_file_matches_the_models(name: str) -> None:
-    """Check the parameters, features and multiply-adds in experiments/costs.yaml against the models."""
-    figure = read_network_costs().encoders[name]
-    encoder, _, width = name.rpartition("_x")
-    with torch.device("meta"):
-        model = ResNet(encoder, int(width))
-    assert figure.parameters == sum(parameter.numel() for parameter in model.parameters())
-    assert figure.features == model.features
-    for size, count in figure.multiply_adds.items():
-        assert count == count_multiply_adds(model, (1, 3, size, size)), f"at {size} px"
-        assert figure.kept_bytes[size] == count_activation_bytes(model, (3, size, size)), f"at {size} px"
-    largest = max(figure.kept_bytes)
-    anew = count_recomputation_bytes(model, (3, largest, largest)) / figure.kept_bytes[largest]
-    assert figure.recomputed == pytest.approx(anew, abs=0.0006)
+    """Check that experiments/costs.yaml holds what the counter counts."""
+    figure = LISTED.encoders[name]
+    for size in figure.multiply_adds:
+        counted = count_encoder(NO_RUNS, name, size)
+        by_size = {
+            field: {size: getattr(figure, field)[size]} for field in ("multiply_adds", "kept_bytes", "map_bytes")
+        }
+        assert counted == replace(figure, **by_size, recomputed=counted.recomputed)
+    assert figure.recomputed == counted.recomputed, "it is listed for the largest size, which is the last"
 
 
 def test_costs_file_has_every_encoder() -> None:
-    """Check that costs.yaml has every encoder at the image sizes of the profiles that can use it."""
+    """Check that costs.yaml has every encoder at the image sizes of the profiles, whose plans then need no torch."""
     for encoder in ENCODERS:
         for width in range(1, 5):
             sizes = {"resnet_tiny": {16, 32}, "resnet18": {96, 128, 224}, "resnet18_cifar": {32}}.get(encoder, {224})
             if width == 1 and encoder != "resnet18_cifar":
                 sizes = {16, 32, 64} if encoder == "resnet_tiny" else {16, 96, 128, 224}
-            assert set(read_network_costs().encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
+            assert set(LISTED.encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
 
 
 def pretraining(cell: str) -> PretrainSpec:
@@ -207,6 +204,7 @@ def test_disk_space_of_a_pretraining() -> None:
     assert found.kept_bytes == pytest.approx(4 * encoder, rel=0.1)
 
 
+@pytest.mark.usefixtures("own_checkout")
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an encoder or image size that costs.yaml lacks gets the same cost as if it were listed."""
     spec = pretraining("byol")
@@ -215,7 +213,7 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     listed = [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)]
     known = read_network_costs().encoders["resnet_tiny_x1"]
     lacking = replace(
-        read_network_costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={})}
+        read_network_costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={}, map_bytes={})}
     )
     for incomplete in (lacking, replace(read_network_costs(), encoders={})):
         monkeypatch.setattr(cost_model, "read_network_costs", lambda incomplete=incomplete: incomplete)
@@ -223,61 +221,29 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 
 
-class _Maps(nn.Module):
-    """The part of a detector that processes the whole image, before any region."""
-
-    def __init__(self, network: FasterRCNN) -> None:
-        super().__init__()
-        self.network = network
-
-    def forward(self, x: torch.Tensor) -> torch.Tensor:
-        encoder = self.network.encoder
-        self.network.proposals.head([encoder.maps(x, encoder.stages[:-1])])
-        return x
-
-
-class _Region(_Maps):
-    """The part of a detector that processes one region of 14 x 14 positions."""
-
-    def forward(self, x: torch.Tensor) -> torch.Tensor:
-        self.network.regions.box_predictor(self.network.regions.box_head(x))
-        return x
-
-
-@pytest.mark.parametrize(
-    ("kind", "name"), [(kind, name) for kind, known in read_network_costs().scenes.items() for name in known]
-)
+@pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, known in LISTED.scenes.items() for name in known])
 def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
     """Check the costs of the segmentation, detection and depth networks in costs.yaml against the models."""
-    figure, (encoder, _, width) = read_network_costs().scenes[kind][name], name.rpartition("_x")
-    with torch.device("meta"):
-        body = ResNet(encoder, int(width))
-        if kind == "segmentation":
-            model: nn.Module = FCN(body, 21)
-        elif kind == "depth":
-            model = DepthNetwork(body, decoder_filters(body))
-        else:
-            model = FasterRCNN(body, 20)
-    assert figure.parameters == sum(parameter.numel() for parameter in model.parameters())
-    seen = _Maps(model) if isinstance(model, FasterRCNN) else model
+    figure = LISTED.scenes[kind][name]
     for size, count in figure.multiply_adds.items():
-        height, width_px = (int(side) for side in size.split("x"))
-        padded = [-(-side // body.stride) * body.stride for side in (height, width_px)]
-        shape = padded if kind == "detection" else [height, width_px]
-        assert count == count_multiply_adds(seen, (1, 3, *shape)), f"at {size} px"
-    if isinstance(model, FasterRCNN):
-        channels = body.get_parameter(f"{body.stages[-1]}.0.conv1.weight").shape[1]
-        assert figure.region == count_multiply_adds(_Region(model), (1, channels, ROI_POOL_SIDE, ROI_POOL_SIDE))
-        assert model.eval().proposals.post_nms_top_n() == TEST_REGIONS
+        height, width = map(int, size.split("x"))
+        assert count_dense_network(NO_RUNS, name, kind, height, width) == replace(figure, multiply_adds={size: count})
+
+
+def test_regions_of_a_test_image() -> None:
+    """Check that the cost of a detection assumes as many regions as the detector proposes."""
+    with torch.device("meta"):
+        assert FasterRCNN(ResNet("resnet_tiny"), 20).eval().proposals.post_nms_top_n() == TEST_REGIONS
 
 
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
-    """Check that costs are known for the image sizes at which profiles train segmentation, detection and depth."""
+    """Check that costs.yaml lists the image sizes at which profiles train segmentation, detection and depth."""
+    without_counter = CostTable(**vars(LISTED))
     for replicate in expand_table(table, profile, 1).replicates:
         for key, spec in replicate.specs.items():
-            assert estimate_cost(spec, replicate.specs, SCALE).flops > 0, key
+            assert spec.workload(without_counter, replicate.specs).flops > 0, key
 
 
 def test_cost_of_a_segmentation() -> None:
@@ -323,9 +289,14 @@ def test_cost_of_a_detection() -> None:
     assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch * 2 * maps * area, rel=1e-6)
 
 
-def test_a_crop_size_without_costs_is_refused() -> None:
-    """Check that a plan refuses a crop size of unknown cost instead of leaving the run out."""
-    replicate = expand_table("4b", "laptop", 1, "byol").replicates[0]
-    spec = replace(replicate.evaluation, crop=(60, 60))
-    with pytest.raises(ConfigError, match=r"costs\.yaml: has no cost of depth by resnet_tiny_x1 at 60x60 px"):
-        estimate_cost(spec, replicate.specs, SCALE)
+@pytest.mark.usefixtures("own_checkout")
+@pytest.mark.parametrize(("table", "cell"), [("4b", "byol"), ("4a", "byol_segmentation"), ("4a", "byol_detection")])
+def test_dense_tasks_of_any_resnet_have_a_cost(table: str, cell: str) -> None:
+    """Check that a ResNet of a shape that costs.yaml lacks is counted, and costs more if it has more blocks."""
+    replicate = expand_table(table, "laptop", 1, cell).replicates[0]
+    spec, flops = (*replicate.candidates, replicate.evaluation)[0], []
+    for shape in ("basic-8-1x8-1x8-1x16-1x24", "basic-8-1x8-2x8-1x16-1x24"):
+        subject = ImportedEncoderSpec(kind="imported", encoder=shape, width=1, padding="torch", tensors_sha256="")
+        flops.append(estimate_cost(spec, {spec.subject: subject}, SCALE).flops)
+        assert spec.gpu_bytes(read_network_costs(), {spec.subject: subject}, 1) > 0
+    assert 0 < flops[0] < flops[1]

@@ -97,7 +97,7 @@ def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: 
     assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
     write(second.subject, "done", cost={}, **ON_A100)
-    odd = replace(subject, model=replace(subject.model, width=9))
+    odd = replace(subject, model=replace(subject.model, encoder="removed"))
     write(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
     write(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
     damaged = runs.attempt_folder("0" * 16) / "record.json"
