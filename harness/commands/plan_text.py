@@ -67,6 +67,8 @@ def _print_runs(plan: Plan) -> None:
     machine = plan.speeds.machine
     needed = ["fits on"] if machine.memory_gb else []
     table = text_table(["run", "key", "state"], ["PFLOP", f"{machine.device} hours", "disk MB", *needed])
+    # the title of a run may hold the path of an encoder, which must not push key and state out of the line
+    table.columns[0].no_wrap, table.columns[0].overflow = False, "fold"
     for run in plan.runs:
         numbers = [
             f"{run.cost.flops / 1e15:.3g}",

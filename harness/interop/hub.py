@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import difflib
 import importlib
-import logging
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -43,7 +42,9 @@ def list_timm_names() -> list[str]:
 def _fetch_file(name: str, file: str, folder: Path) -> bool:
     """Fetch one file of a model, and return whether the model has this file."""
     hub, errors = importlib.import_module("huggingface_hub"), importlib.import_module("huggingface_hub.errors")
-    logging.getLogger("huggingface_hub").setLevel(logging.ERROR)  # it would report every further attempt
+    importlib.import_module(
+        "huggingface_hub.utils.logging"
+    ).set_verbosity_error()  # it would report every further attempt
     try:
         hub.hf_hub_download(name, file, local_dir=folder)
     except errors.RemoteEntryNotFoundError:

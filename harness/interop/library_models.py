@@ -36,6 +36,8 @@ from harness.specs.imported import Library
 
 # arguments with which timm would read or fetch other files
 _TIMM_LOADING = re.compile(r"pretrained.*|checkpoint_path|cache_dir")
+# arguments by which the position embeddings or attention masks of timm's models follow the size of the images
+_ANY_IMAGE_SIZE = {"dynamic_img_size": True, "dynamic_img_pad": True, "strict_img_size": False}
 # Settings of transformers that do not change the features. An "implementation" may even name code on the hub.
 _NO_PART_OF_NETWORK = re.compile(
     r"_.*|.*implementation.*|architectures|id2label|label2id|(torch_)?dtype|transformers_.*|return_dict|output_.*s"
@@ -102,15 +104,18 @@ def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], wo
             arguments.setdefault("img_size", size)
         settings = {"architecture": architecture, "arguments": arguments}
         with torch.device("meta"):
-            if hasattr(build_timm_network(settings), "dynamic_img_size"):  # position embeddings follow the images
-                arguments |= {"dynamic_img_size": True, "dynamic_img_pad": True}
+            classes = type(build_timm_network(settings)).__mro__
+        accepted = {name for one in classes for name in inspect.signature(one).parameters}
+        arguments |= {name: value for name, value in _ANY_IMAGE_SIZE.items() if name in accepted}
         network: Any = build_timm_network(settings)
         wanted = network.state_dict().keys()
         rename = getattr(inspect.getmodule(timm.models.model_entrypoint(architecture)), "checkpoint_filter_fn", None)
         if rename is not None and not wanted <= tensors.keys():  # the file has the names of an older version
             tensors = rename(dict(tensors), network)
         classifier = network.pretrained_cfg.get("classifier") or ()
-        heads = tuple(f"{name}." for name in ([classifier] if isinstance(classifier, str) else classifier))
+        heads = tuple(
+            f"{name.partition('.')[0]}." for name in ([classifier] if isinstance(classifier, str) else classifier)
+        )
         for name, tensor in network.state_dict().items():
             if name in tensors and tensors[name].shape != tensor.shape:
                 shapes = f"{list(tensors[name].shape)}, and {architecture} needs {list(tensor.shape)}"

@@ -53,7 +53,7 @@ def last_opening(capsys: pytest.CaptureFixture[str]) -> str:
         ([*SWEEP, "--method", "one/loss.py"], [*SWEEP, "--method", "other/loss.py"]),
         ([*SWEEP, f"{TAU}0.9"], [*SWEEP, f"{TAU}0.9,0.99"]),
         ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3", "--budget-hours", "9"]),
-        (["evaluate", RELEASED], ["evaluate", RELEASED, "--evaluate", "knn_imagenet"]),
+        (["evaluate", RELEASED], ["evaluate", RELEASED, "--seeds", "2"]),
     ],
 )
 def test_a_plan_writes_nothing(

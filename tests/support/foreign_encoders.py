@@ -21,6 +21,11 @@ IMAGENET = {"mean": (0.485, 0.456, 0.406), "std": (0.229, 0.224, 0.225)}
 TIMM_MODELS: dict[str, tuple[str, dict[str, Any], dict[str, Any]]] = {
     "resnet": ("resnet18", {"layers": [1, 1, 1, 1], "channels": [8, 16, 32, 64]}, IMAGENET),
     "convnext": ("convnext_atto", {"depths": [1, 1, 1, 1], "dims": [8, 16, 24, 32]}, IMAGENET),
+    "swin": (
+        "swin_tiny_patch4_window7_224",
+        {"img_size": IMAGE_SIZE, "embed_dim": 8, "depths": [2, 1], "num_heads": [1, 2], "window_size": 4},
+        IMAGENET,
+    ),
     "vit": (
         "vit_tiny_patch16_224",
         {"img_size": IMAGE_SIZE, "patch_size": 8, "embed_dim": 24, "depth": 2, "num_heads": 2},
