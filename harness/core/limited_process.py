@@ -19,6 +19,7 @@ from contextlib import suppress
 from multiprocessing import get_context, parent_process
 from multiprocessing.connection import Connection
 from pathlib import Path
+from types import ModuleType
 from typing import Any, TypeVar
 
 from harness.core.errors import UserError
@@ -50,15 +51,21 @@ def run_with_memory_limit(
     """Return `work(*arguments)`, computed in a child process that may allocate `limit_bytes`.
 
     The limit does not include the memory of the module that defines `work` and of the module `preload`, which are
-    imported before `work` starts. The function and its arguments must be picklable. Text that `work` prints appears as
-    usual, and an error that `work` raises is raised here too. Raises UserError with the name of `files` if the
-    memory is not enough, or if the child process crashes.
+    imported before `work` starts. The function and its arguments must be picklable, and not be defined in the main
+    script. Text that `work` prints appears as usual, and an error that `work` raises is raised here too. Raises
+    UserError with the name of `files` if the memory is not enough, or if the child process crashes.
     """
     spawn = get_context("spawn")
     receiver, sender = spawn.Pipe(duplex=False)
     child = spawn.Process(target=_run_in_child, args=(sender, limit_bytes, preload, sys.stdout.errors, work, arguments))
     child.daemon = True  # when this process exits, it terminates the child process
-    child.start()
+    # The child would first execute the main script again, and a user's script may call this function without a guard.
+    script = sys.modules["__main__"]
+    sys.modules["__main__"] = ModuleType("__main__")
+    try:
+        child.start()
+    finally:
+        sys.modules["__main__"] = script
     sender.close()
     error: BaseException | None
     try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from harness.core.errors import DataError, UserError
 from harness.core.limited_process import BASE_LIMIT_BYTES, BYTES_PER_FILE_BYTE, memory_limit_for, run_with_memory_limit
 from harness.core.processes import process_exists
-from tests.support import python_path
+from tests.support import CHECKOUT, python_path
 from tests.support.processes import Child
 
 ROOM_HERE = 200_000_000
@@ -89,3 +90,16 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
         parent.kill()
     while process_exists(int(told.read_text())):
         time.sleep(0.05)
+
+
+def test_a_script_is_not_executed_again(tmp_path: Path) -> None:
+    """Check a user's script without a guard for `__main__`, such as one that calls `harness.load_encoder`."""
+    script = tmp_path / "script.py"
+    script.write_text(
+        "from harness.core.limited_process import run_with_memory_limit\n"
+        "print('begun', flush=True)\n"
+        "print(run_with_memory_limit(abs, -3, limit_bytes=10**9, files='x'))\n"
+    )
+    variables = os.environ | python_path(CHECKOUT)
+    done = subprocess.run([sys.executable, script], env=variables, capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["begun", "3"], done.stderr
