@@ -25,6 +25,7 @@ from torch import Tensor
 
 import harness
 from harness.cli import main
+from harness.commands import encoders
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError, DataError
 from harness.data.raw_files.images import decode_image
@@ -123,8 +124,9 @@ def interrupt_before_the_file(network: Encoder, monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.parametrize(
     "family", ["vit", *(pytest.param(name, marks=pytest.mark.slow) for name in ("resnet", "convnext"))]
 )
-def test_vectors_are_those_of_timm(family: str, checkout: Checkout) -> None:
+def test_vectors_are_those_of_timm(family: str, checkout: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check command and function against timm's own forward, with the model's own size, mean and deviation."""
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
     model: Any = write_timm_folder(Path("theirs"), family)
     mean, std = (torch.tensor(TIMM_MODELS[family][2][name]) for name in ("mean", "std"))
     centres = torch.from_numpy(np.stack([draw_pixels(seed)[:, 5:-5] for seed in range(len(NAMES))]))
