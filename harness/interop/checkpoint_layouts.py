@@ -120,6 +120,9 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
         architecture: The value of `--architecture`; see `ArchitectureOption`.
 
     """
+    if isinstance(checkpoint, Skipped):
+        problem = f"holds a whole {_list([checkpoint.name])}, which only its own code can build"
+        raise ConfigError(problem, "save the model's state_dict() instead")
     option = ArchitectureOption.parse(architecture)
     timm_names = list_timm_tensors(option) if option.name else []
     finders: list[Callable[[str, Mapping[str, Tensor], ArchitectureOption], Iterator[_Part]]] = (
@@ -239,7 +242,7 @@ def _choose_part(parts: list[_Part], wanted: str) -> _Part:
 
 
 def _describe_content(checkpoint: Any) -> str:
-    """Return the names of the modules that have tensors; if there are none, the keys or the type of the content."""
+    """Return the names of the modules that have tensors; if there are none, the keys of the content."""
     modules = dict.fromkeys(
         path + ".".join(name.split(".")[:2]) + (".*" if name.count(".") > 1 else "")
         for path, state in _find_states(checkpoint)
@@ -252,8 +255,6 @@ def _describe_content(checkpoint: Any) -> str:
             f"{key} ({value.name})" if isinstance(value, Skipped) else str(key) for key, value in checkpoint.items()
         )
         return f"the keys {_list(keys)} without named tensors"
-    if isinstance(checkpoint, Skipped):
-        return f"a whole {_list([checkpoint.name])}, which only its own code can build, instead of its state_dict()"
     return "no named tensors"
 
 

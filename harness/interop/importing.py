@@ -127,6 +127,8 @@ def _read_encoder(file: Path, options: ImportOptions, word: str) -> tuple[Checke
     if architecture.timm_name is not None:
         config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
         model = replace(load_timm_model(config, found.tensors, word), image_size=architecture.image_size)
+        if "embed_dim" in architecture.arguments:  # the name by which timm builds it would tell of other sizes
+            model = replace(model, architecture="vit")
         encoder = check_library_model(model, options, word)
     else:
         if architecture.has_wide_padding or exported_padding:

@@ -24,6 +24,8 @@ from torch import Tensor, nn
 from torchvision.models.resnet import BasicBlock, Bottleneck, ResNet
 
 from harness.core.errors import ConfigError
+from harness.core.restricted_pickle import Skipped
+from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.execution.encoders import load_encoder
 from harness.interop.checkpoint_layouts import find_encoder
 from harness.planning.site import Site
@@ -38,8 +40,9 @@ def check(here: Site, imported: Callable[..., tuple[str, list[str]]]) -> Check:
 
     def compare(path: Path, network: nn.Module, **options: Any) -> str:
         key, said = imported(path, "_".join(["theirs", path.stem, *options]), **options)
+        frozen = prepare_for_inference(load_encoder(here.runs, key), IMAGES.device)  # as evaluations use it
         with torch.no_grad():
-            ours, theirs = load_encoder(here.runs, key).eval()(IMAGES), network.eval()(IMAGES).flatten(1)
+            ours, theirs = frozen(IMAGES), network.eval()(IMAGES).flatten(1)
         torch.testing.assert_close(ours, theirs, rtol=0, atol=1e-4)
         return "\n".join(said)
 
@@ -172,6 +175,7 @@ def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
     teacher, student = vit(0), vit(1)
     path = saved(tmp_path / "checkpoint.pth", dino(teacher, student))
     said = check(path, teacher)
+    assert said.startswith("vit with 128 features for 32 px")
     assert "took the encoder teacher.backbone; --part chooses another: student.module.backbone" in said
     assert "assumed --architecture num_heads=2,global_pool=token" in said
     check(path, student, part="student")
@@ -232,6 +236,7 @@ def test_what_cannot_be_an_encoder_is_explained() -> None:
     for checkpoint, architecture, message in (
         ({"\x1b[2J\n": torch.ones(1)}, None, r"but the tensors \\x1b\[2J\\n;"),
         ({"epoch": 3, "state_dict": {}}, None, "but the keys epoch, state_dict without named tensors"),
+        (Skipped("mine.Net"), None, r"holds a whole mine\.Net, .*; save the model's state_dict"),
         ([torch.zeros(1)], None, "but no named tensors"),
         ({f"w{i}": torch.ones(1) for i in range(99)}, None, "w10, w11 and more;"),
         (under("backbone.", without_relu), None, "without a ReLU before its first stage; build it in a .py file"),
