@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import os
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -26,7 +27,7 @@ from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import largest_square_params
 from harness.data.raw_files.class_folders import list_image_names
 from harness.data.raw_files.images import decode_image
-from harness.evaluation.frozen_encoder import LARGEST_BATCH, float32_inference
+from harness.evaluation.frozen_encoder import images_per_batch, prepare_for_inference
 from harness.models.encoder import Encoder
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
@@ -94,8 +95,10 @@ class Embedder(nn.Module):
 
         No batch has images of two groups, so that not even the rounding of a group's features depends on the others.
         """
-        device = next(self.parameters()).device
-        network, batch_size = self.network, LARGEST_BATCH
+        device = next(chain(self.parameters(), self.buffers()), torch.empty(0)).device
+        # a copy is frozen, because the user may go on to fine-tune the network
+        network = prepare_for_inference(copy.deepcopy(self.network), device)
+        batch_size = images_per_batch(self.image_size, device)
         # one PIL image may be in the list twice, and two threads must not decode it at the same time
         images = (_to_path_or_pixels(image) for group in groups for image in group)
         with (
@@ -107,9 +110,8 @@ class Embedder(nn.Module):
                     batch = list(islice(crops, min(batch_size, len(group) - start)))
                     vectors = torch.full((len(batch), self.features), torch.nan)
                     if readable := {row: crop.pixels for row, crop in enumerate(batch) if crop.pixels is not None}:
-                        with float32_inference():
-                            views = _normalise(torch.stack([*readable.values()]).to(device))
-                            vectors[[*readable]] = network(views).cpu()
+                        views = _normalise(torch.stack([*readable.values()]).to(device))
+                        vectors[[*readable]] = network(views).cpu()
                     yield from zip(batch, vectors, strict=True)
 
     def preprocess(self, images: Images) -> Tensor:

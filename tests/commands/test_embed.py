@@ -158,6 +158,19 @@ def test_both_formats_and_python_agree(checkout: Checkout) -> None:
         encoder.embed("fotos")
 
 
+def test_embedding_does_not_disturb_fine_tuning(checkout: Checkout) -> None:
+    """Check that `embed` uses the present weights in eval mode, and leaves the encoder trainable and in its mode."""
+    encoder = harness.load_encoder(CELL)
+    before = encoder.embed("photos")
+    torch.testing.assert_close(encoder.train().embed("photos"), before)
+    assert all(module.training for module in encoder.modules())
+    encoder(encoder.preprocess("photos")).sum().backward()
+    torch.optim.SGD(encoder.parameters(), 1e-4).step()
+    after = encoder.embed("photos")
+    assert not torch.allclose(after, before)
+    torch.testing.assert_close(after, encoder.eval()(encoder.preprocess("photos")), rtol=1e-4, atol=1e-4)
+
+
 def test_every_kind_of_image_is_read_as_by_prepare(tmp_path: Path) -> None:
     """Check grey, 16-bit, palette, transparent and turned images against the pixels that they were made from."""
     rgb = draw_pixels(0)
