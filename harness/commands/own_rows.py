@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from harness.commands.arguments import EncoderChoice
 from harness.commands.encoders import resolve_encoder
@@ -72,28 +72,26 @@ def _list_tables(tables: Sequence[str]) -> str:
 
 
 def print_own_row_advice(expansions: Sequence[ExpandedTable]) -> None:
-    """Print which command gives an encoder's numbers on real data, and which gives only the cheap ones."""
+    """Print which commands give an encoder's numbers on real data, and which give only the cheap ones."""
+    on_real_data, only_cheap = [], []
     for expansion in expansions:
-        for line in _advise(expansion):
-            print_line(line)
-
-
-def _advise(expansion: ExpandedTable) -> Iterator[str]:
-    own = read_own_rows(expansion.table)
-    if own is None:
-        return
-    cheap, *dearer = (_as_pattern(own_id) for own_id in read_table_file(own.table)[0].own_cells.values())
-    only_cheap = f" --cell {shlex.quote(cheap)}" if dearer else ""
-    if any(replicate.evaluation.data.stand_in for replicate in expansion.replicates):
-        yield (
-            f"stand-in data: at the profile {expansion.profile}, the datasets are small generated stand-ins, and the "
-            "numbers say nothing about an encoder. On the real datasets that you have prepared: "
-            f"`harness run {expansion.name} --profile {PAPER_PROFILE}{only_cheap}`"
+        if (own := read_own_rows(expansion.table)) is None:
+            continue
+        cheap, *dearer = read_table_file(own.table)[0].own_cells.values()
+        cells = f" --cell {shlex.quote(_as_pattern(cheap))}" if dearer else ""
+        if any(replicate.evaluation.data.stand_in for replicate in expansion.replicates):
+            on_real_data.append(f"`harness run {expansion.name} --profile {PAPER_PROFILE}{cells}`")
+        elif dearer and len({replicate.evaluation.kind for replicate in expansion.replicates}) > 1:
+            only_cheap.append(f"`harness run {expansion.name} --profile {expansion.profile}{cells}`")
+    if on_real_data:
+        print_line(
+            f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
+            f"nothing about an encoder. On the real datasets that you have prepared: {', '.join(on_real_data)}"
         )
-    elif dearer and len({replicate.evaluation.kind for replicate in expansion.replicates}) > 1:
-        yield (
+    if only_cheap:
+        print_line(
             "the cheap cells come first; the others train the whole encoder, which can take weeks on a CPU. "
-            f"Only the cheap ones: `harness run {expansion.name} --profile {expansion.profile}{only_cheap}`"
+            f"Only the cheap ones: {', '.join(only_cheap)}"
         )
 
 
