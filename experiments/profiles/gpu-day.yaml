@@ -23,3 +23,6 @@ logistic:
   data.image_size: {value: 32}
 finetune:
   data.image_size: {value: 32, when: {data.image_size: 224}}   # transfer; other fine-tunings follow the encoder
+own:
+  transfer_knn:   # on the features of the logistic regression
+    data.image_size: {value: 32}

@@ -55,6 +55,13 @@ depth:
   steps: {value: 3000}
   batch: {value: 32}
 own:
+  transfer_knn:   # on the features of the logistic regression
+    data.dataset:
+      table:
+        {food101: food101, cifar10: cifar10, cifar100: cifar100, birdsnap: birdsnap,
+         sun397: sun397, cars: cars, aircraft: aircraft, voc2007: voc2007,
+         dtd: dtd, pets: pets, caltech101: caltech101, flowers: flowers}
+    data.image_size: {value: 128}
   transfer_finetune:   # 4 trainings per dataset instead of 57
     learning_rates: {value: [1.0e-3, 1.0e-2, 1.0e-1]}
     weight_decays: {value: [0.0]}

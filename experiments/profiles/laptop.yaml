@@ -93,6 +93,13 @@ depth:
   steps: {value: 100}
   batch: {value: 8}
 own:
+  transfer_knn:   # on the features of the logistic regression
+    data.dataset:
+      table:
+        {food101: food101-stand-in, cifar10: cifar10-stand-in, cifar100: cifar100-stand-in, birdsnap: birdsnap-stand-in,
+         sun397: sun397-stand-in, cars: cars-stand-in, aircraft: aircraft-stand-in, voc2007: voc2007-stand-in,
+         dtd: dtd-stand-in, pets: pets-stand-in, caltech101: caltech101-stand-in, flowers: flowers-stand-in}
+    data.image_size: {value: 64}
   raft_r18_300ep:
     model.projector: {factor: 0.25, floor: 1}
     model.predictor: {factor: 0.25, floor: 1}

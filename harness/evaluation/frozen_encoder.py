@@ -17,11 +17,13 @@ from harness.training.batches import noise_images
 from harness.training.compilation import CompileOptions, all_ranks_can_compile, compile_encoder
 from harness.training.precision import forward_in_precision, keep_freed_memory
 
-# The pixels that each thread of a CPU gets in one pass. With more, the activations no longer fit into the cache; with
-# fewer, the time goes into reading the weights.
+# The pixels that each thread of a CPU gets in one pass through a ResNet. With more, the activations no longer fit into
+# the cache; with fewer, the time goes into reading the weights.
 PASS_PIXELS = 4 * 224 * 224
+# The pixels for each thread in a batch, which takes only seconds, because progress is reported after it. Other encoders
+# get so many in one pass: the matrix products of a ViT are slower with fewer.
+BATCH_PIXELS = 16 * 224 * 224
 LARGEST_BATCH = 256
-PASSES_PER_BATCH = 4  # on a CPU; progress is reported after each batch, so a batch should take only seconds
 
 
 class FrozenEncoder(Encoder):
@@ -38,7 +40,7 @@ class FrozenEncoder(Encoder):
         with float32_inference() if self._precision == "float32" else nullcontext():
             if is_accelerator(x.device):
                 return forward_in_precision(self.network, x, self._precision)
-            passes = x.split(images_per_pass(x.shape[2] * x.shape[3]))
+            passes = x.split(_images_per_pass(self.network, x.shape[2] * x.shape[3]))
             return torch.cat([forward_in_precision(self.network, part, self._precision) for part in passes])
 
 
@@ -48,7 +50,7 @@ def prepare_for_inference(
     precision: Precision = "float32",
     compile_for: tuple[int, int, CompileOptions] | None = None,
 ) -> FrozenEncoder:
-    """Freeze an encoder, move it to the device, and return its fastest form there; its weights do not change.
+    """Move an encoder to the device in eval mode, and return its fastest form there; its weights do not change.
 
     Args:
         encoder: The encoder. One that this function has returned is returned as it is.
@@ -60,7 +62,7 @@ def prepare_for_inference(
     """
     if isinstance(encoder, FrozenEncoder):
         return encoder
-    network = encoder.to(device).eval().requires_grad_(False)
+    network = encoder.to(device).eval()
     if not is_accelerator(device):
         keep_freed_memory()
         if isinstance(network, ResNet):  # on a GPU, the compiler merges the norms with their neighbours
@@ -68,22 +70,26 @@ def prepare_for_inference(
     if compile_for is not None:
         images, size, options = compile_for
         if all_ranks_can_compile(device, options):
-            images = images if is_accelerator(device) else min(images, images_per_pass(size * size))
+            images = images if is_accelerator(device) else min(images, _images_per_pass(network, size * size))
             view = noise_images((images, 3, size, size), 0, device, torch.float32)
             network = compile_encoder(network, view, precision, options)
     return FrozenEncoder(network, precision)
 
 
-def images_per_pass(pixels: int) -> int:
-    """Return how many images with this number of pixels a CPU passes through an encoder together."""
-    return max(1, PASS_PIXELS * torch.get_num_threads() // pixels)
+def _images_per_pass(network: Encoder, pixels: int) -> int:
+    """Return how many images with this number of pixels a CPU passes through a network together."""
+    return _images_with(PASS_PIXELS if isinstance(network, ResNet) else BATCH_PIXELS, pixels)
+
+
+def _images_with(thread_pixels: int, image_pixels: int) -> int:
+    return max(1, thread_pixels * torch.get_num_threads() // image_pixels)
 
 
 def images_per_batch(size: int, device: torch.device) -> int:
     """Return how many images of this height and width to read together for a network that is not being trained."""
     if is_accelerator(device):
         return LARGEST_BATCH
-    return min(LARGEST_BATCH, PASSES_PER_BATCH * images_per_pass(size * size))
+    return min(LARGEST_BATCH, _images_with(BATCH_PIXELS, size * size))
 
 
 @contextmanager

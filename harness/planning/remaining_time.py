@@ -30,6 +30,11 @@ class RemainingTime:
         start and compile does not count. If all that is left are running evaluations, they know their own ends better,
         because they time each of their phases.
         """
+        unfinished = [snapshot for snapshot in snapshots if snapshot.status not in (*FINISHED_STATES, "failed")]
+        own_s = [one.progress.left_s for one in unfinished if one.status == "running" and one.progress]
+        known_s = [seconds for seconds in own_s if seconds is not None]
+        if unfinished and len(known_s) == len(unfinished):
+            return max(known_s)
         self._done_hours |= _done_hours_by_key(snapshots)
         done = sum(self._done_hours.values())
         if self._first is None and done <= self._hours_before:
@@ -38,11 +43,6 @@ class RemainingTime:
         self._recent.append((elapsed_s, done))
         while len(self._recent) > 2 and self._recent[1][0] <= (first_s + elapsed_s) / 2:
             self._recent.popleft()
-        unfinished = [snapshot for snapshot in snapshots if snapshot.status not in (*FINISHED_STATES, "failed")]
-        own_s = [one.progress.left_s for one in unfinished if one.status == "running" and one.progress]
-        known_s = [seconds for seconds in own_s if seconds is not None]
-        if unfinished and len(known_s) == len(unfinished):
-            return max(known_s)
         rest = sum((1 - snapshot.fraction_done) * snapshot.run.cost.device_hours for snapshot in snapshots)
         watched_s, watched_hours = elapsed_s - first_s, done - first_done
         needed_s = MIN_WATCHED_S if watched_hours >= MIN_FRACTION * (watched_hours + rest) else LONG_WATCHED_S

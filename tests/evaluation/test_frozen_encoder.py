@@ -10,6 +10,7 @@ import pytest
 import torch
 from torch import Tensor
 
+from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import frozen_encoder, scorer
 from harness.evaluation.feature_cache import Extraction, FeatureCache
@@ -20,7 +21,6 @@ from harness.models.resnet import ResNet
 from harness.training.compilation import CompileOptions
 from harness.training.distributed import CPU, Ranks
 from harness.training.prefetch import Prefetcher
-from tests.support.centre_features import reference_features
 
 
 def trained(name: str = "resnet_tiny", norm: Norm = "batch") -> ResNet:
@@ -66,21 +66,20 @@ def test_features_do_not_depend_on_the_pass(images: int, passes: list[int], monk
 
 def test_features_on_an_accelerator(accelerator: ModuleType, digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an accelerator gets whole batches through the prefetcher, and computes the features of the CPU."""
-    expected, labels = reference_features("valid", digits, trained(), 16)
     monkeypatch.setattr(frozen_encoder, "PASS_PIXELS", 1)
-    ranks = Ranks.split(1, accelerator.DEVICE)
-    network, seen, prefetched = trained(), list[int](), list[torch.device]()
+    network, views, prefetched = trained(), list[Tensor](), list[torch.device]()
 
     def prefetch(batches: Any, device: torch.device) -> Prefetcher[Any]:
         prefetched.append(device)
         return Prefetcher(batches, device)
 
     monkeypatch.setattr(scorer, "Prefetcher", prefetch)
-    network.register_forward_hook(lambda _module, _given, out: seen.append(len(out)))
-    found = FeatureCache(None, network, digits, 16, ranks, pytest.fail, Extraction(crop="224/256")).take("valid")
-    assert (seen, prefetched, found.values.device.type) == ([200], [accelerator.DEVICE], accelerator.DEVICE.type)
-    assert (found.values.cpu() - expected).abs().max() < 1e-5 * expected.abs().max()
-    assert found.labels.tolist() == labels.tolist()
+    network.register_forward_pre_hook(lambda _module, given: views.append(given[0].cpu()))
+    found = FeatureCache(None, network, digits, 16, Ranks.split(1, accelerator.DEVICE), pytest.fail).take("valid")
+    (view,) = views
+    assert (prefetched, found.values.device.type) == ([accelerator.DEVICE], accelerator.DEVICE.type)
+    torch.testing.assert_close(found.values.cpu(), trained()(view).detach(), rtol=1e-5, atol=1e-5)
+    assert found.labels.tolist() == Beton(digits.beton_path("valid")).labels[digits.positions("valid")].tolist()
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import itertools
 import re
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 from unittest.mock import Mock
 
@@ -15,11 +16,13 @@ import pytest
 from rich.console import Console
 
 from harness.config.expanded_table import ExpandedTable
+from harness.execution.progress_file import PhaseProgress
 from harness.execution.run_observer import RunObserver
 from harness.planning import live_view, progress
 from harness.planning.live_view import LiveView, render_progress
 from harness.planning.plan import read_status
 from harness.planning.progress import RunSnapshot, run_title
+from harness.planning.remaining_time import RemainingTime
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import TrainingProgress
 from tests.planning.test_progress import Planning, seen
@@ -38,6 +41,19 @@ def test_the_view_shows_running_runs(planned: Planning, two_cells: ExpandedTable
         assert part in text
     line = "0 of 2 runs finished; elapsed 0:10; pretrain table5b:byol seed 0 at 75%, loss 1.25"
     assert live_view.summarize_progress(shown, 10, None) == line
+
+
+def test_an_evaluation_shows_its_images(planned: Planning, two_cells: ExpandedTable) -> None:
+    """Check that an evaluation after its last update shows its images, and the share and time left of all its work."""
+    run, phase = planned(two_cells).runs[0], PhaseProgress("features of test", 1520, 6084, 8.4)
+    snapshot = RunSnapshot(run, "running", replace(seen(46, 46, 2.0), share=0.5, left_s=540.0, phase=phase, loss=None))
+    images, console = "features of test: 1,520 of 6,084 images", Console(file=io.StringIO(), width=160)
+    with console.capture() as captured:
+        console.print(render_progress([snapshot], 10, None))
+    assert all(part in captured.get() for part in ("50%", "9:00", f"{images}, 8.4 a second"))
+    assert live_view.summarize_progress([snapshot], 10, None).endswith(f"at 50%, {images}, 8.4 a second")
+    assert snapshot.describe().endswith(f"{images}, about 9 minutes left"), "this is the line of `harness status`"
+    assert RemainingTime([snapshot]).predict_s([snapshot], 10) == 540
 
 
 def test_without_a_terminal_each_end_is_printed_once(

@@ -13,6 +13,7 @@ from harness.planning.cost_model import MachineSpeeds, estimate_cost
 from harness.planning.machines import find_machine
 from harness.planning.memory_model import peak_gpu_bytes
 from harness.specs.knn import KnnSpec
+from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -26,6 +27,8 @@ evaluate: knn_imagenet
 cells:
   - {id: byol, set: {}}
   - {id: random, untrained: true}
+  - {id: votes, untrained: true, evaluation: transfer_knn, evaluate: {data.dataset: pets}}
+  - {id: fits, untrained: true, evaluation: transfer_linear, evaluate: {data.dataset: pets}}
 """
 
 
@@ -45,6 +48,17 @@ def test_the_cost_at_the_papers_scale() -> None:
     assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
     bank = 1_271_158 * 2048 * 2  # the features of the training images, in bfloat16
     assert bank < peak_gpu_bytes(replicate.evaluation, replicate.specs, 1) < 16e9
+
+
+def test_transfer_has_the_images_of_the_logistic_regression(own_checkout: Path) -> None:
+    """Check that no profile gives `transfer_knn` other images than `transfer_linear`, whose features it shares."""
+    for profile in sorted((own_checkout / "experiments" / "profiles").glob("*.yaml")):
+        votes, fits = (
+            expand_table("neighbours", profile.stem, cell=cell).replicates[0].evaluation for cell in ("votes", "fits")
+        )
+        assert isinstance(votes, KnnSpec)
+        assert isinstance(fits, LogisticSpec)
+        assert (votes.data, votes.crop, votes.precision) == (fits.data, "largest", "float32"), profile.stem
 
 
 def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> None:

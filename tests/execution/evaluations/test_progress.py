@@ -1,0 +1,85 @@
+"""Check that every kind of evaluation counts its images in progress.json, and says that it is done only at its end."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.config.expand import expand_table
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.execution import run_observer
+from harness.execution.context import RunContext
+from harness.execution.progress_file import RunProgress, read_progress
+from harness.execution.run import execute_run
+from harness.specs.knn import KnnSpec
+from harness.specs.run_key import run_key
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import write_spec
+from tests.execution.evaluations.test_logistic import SUBJECT, logistic
+
+FEATURES = ["features of train", "features of valid", "features of test"]
+PHASES = {
+    "logistic": FEATURES,
+    "knn": [*FEATURES[:2], "neighbours of valid", FEATURES[2], "neighbours of test"],
+    "linear": ["scores on valid", "scores on test"],
+    "finetune": ["scores on valid"],
+    "segmentation": ["scores on valid"],
+    "depth": ["scores on test"],
+    "detection": ["scores on test"],
+}
+
+
+def short_evaluation(kind: str) -> Any:
+    """Return an evaluation of an untrained encoder that makes only a few updates."""
+    if kind == "logistic":
+        return logistic()
+    if kind == "knn":
+        shared: dict[str, Any] = {"evaluation_version": 1, "subject": run_key(SUBJECT), "data": logistic().data}
+        return KnnSpec(
+            kind="knn", evaluation="transfer_knn", neighbours=(5,), temperature=0.07, precision="float32", **shared
+        )
+    few = {"steps": 2, "batch": 2}
+    table, cell, changes = {
+        "linear": ("5b", "byol", {"epochs": 1}),
+        "finetune": ("3", "finetune_byol_pets", few),
+        "segmentation": ("4a", "byol_segmentation", few | {"crop": 17}),
+        "depth": ("4b", "byol", few),
+        "detection": ("4a", "byol_detection", few | {"samples": 8, "warmup_steps": 0}),
+    }[kind]
+    replicate = expand_table(table, "laptop", 1, cell).replicates[0]
+    spec: Any = replicate.candidates[0] if replicate.candidates else replicate.evaluation
+    return replace(spec, subject=run_key(SUBJECT), **changes)
+
+
+@pytest.mark.parametrize(
+    "kind", [pytest.param(kind, marks=[pytest.mark.slow] * (kind == "detection")) for kind in PHASES]
+)
+def test_every_phase_counts_its_images(
+    kind: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that each phase counts from 0 to the size of its split, and that the share of the whole run only rises."""
+    spec, written, write = short_evaluation(kind), list[RunProgress](), run_observer.write_atomically
+
+    def write_and_read(path: Path, content: bytes) -> None:
+        write(path, content)
+        progress = read_progress(path.parent)
+        assert progress is not None
+        written.append(progress)
+
+    monkeypatch.setattr(run_observer, "write_atomically", write_and_read)
+    prepare_dataset(spec.data.dataset, data, lambda _: None)
+    write_spec(runs, SUBJECT)
+    assert execute_run(write_spec(runs, spec), place).state == "done"
+    phases = [progress.phase for progress in written if progress.phase is not None]
+    dataset = open_dataset(spec.data.dataset, data)
+    sizes = [(name, len(dataset.positions(name.split()[-1]))) for name in PHASES[kind]]
+    assert [(phase.name, phase.total) for phase in phases if phase.done == 0] == sizes
+    assert [(phase.name, phase.done) for phase in phases if phase.done == phase.total] == sizes
+    shares = [progress.share for progress in written if progress.share is not None]
+    assert len(shares) == len(written)
+    assert shares == sorted(shares)
+    assert shares[-2] < shares[-1] == 1
