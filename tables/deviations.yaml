@@ -33,7 +33,8 @@ deviations:
     ours: >-
       `precision: bfloat16`: networks compute in bfloat16, while parameters, optimizer, target, batch statistics, losses
       and linear classifiers use float32. Segmentation, detection and depth use `tf32`; the RAFT paper's tables, whose
-      alignments are as small as 1e-10, and the profiles `laptop` and `cpu-evening` use float32 throughout
+      alignments are as small as 1e-10, the features for transfer, and the profiles `laptop` and `cpu-evening` use
+      float32 throughout
   - what: padding of strided convolutions
     paper: not stated
     released: >-

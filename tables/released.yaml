@@ -127,3 +127,5 @@ settings:
   - {of: evaluations/depth_nyu, field: weight_decay, paper: 5.0e-4}
   - {of: evaluations/knn_imagenet, field: neighbours}
   - {of: evaluations/knn_imagenet, field: temperature}
+  - {of: evaluations/transfer_knn, field: neighbours}
+  - {of: evaluations/transfer_knn, field: temperature}

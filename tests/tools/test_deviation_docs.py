@@ -195,7 +195,8 @@ def test_the_stated_precision() -> None:
         for name in experiment_file_names(of)
     ]
     single = [file.get("evaluation", file["data"]["dataset"]) for file in files if file.get("precision") == "float32"]
-    assert single == ["cifar10", "linear_raft"], "the recipe and the evaluation of the RAFT paper"
+    assert single == ["cifar10", "linear_raft", "transfer_knn"], "the first two are those of the RAFT paper"
+    assert "features for transfer" in exceptions
     assert "RAFT" in exceptions
     others = [file for file in files if file.get("precision", "float32") != "float32"]
     kinds = {file.get("kind", "pretrain"): file["precision"] for file in others}
