@@ -1,0 +1,104 @@
+"""Evaluate a published encoder on Caltech-101 with other people's code alone, to check the harness's numbers.
+
+The model's own library builds the network and preprocesses the images, and scikit-learn fits the classifiers of
+`transfer_linear` and `knn_imagenet`. Only the split comes from the harness. docs/results/caltech101.md has the results.
+"""
+
+from __future__ import annotations
+
+import argparse
+import io
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+import timm
+import torch
+from PIL import Image
+from rich.progress import track
+from sklearn.linear_model import LogisticRegression
+from sklearn.metrics import accuracy_score, balanced_accuracy_score
+from sklearn.neighbors import KNeighborsClassifier
+from torch import Tensor
+
+from harness.data.readers import caltech101
+from harness.specs.datasets import DATASETS
+
+STRENGTHS = np.logspace(5, -6, 45)
+NEIGHBOURS, TEMPERATURE = (20, 200), 0.07
+BATCH = 4
+
+
+def load_model(name: str, crop: str) -> Callable[[list[Image.Image]], Tensor]:
+    """Return a function from images to features, which uses only the model's own library."""
+    if name.startswith("timm/"):
+        network = timm.create_model(f"hf-hub:{name}", pretrained=True, num_classes=0).eval()
+        settings = timm.data.resolve_model_data_config(network)
+        if crop == "paper":
+            settings |= {"crop_pct": 1.0, "interpolation": "bicubic"}
+        transform = timm.data.create_transform(**settings)
+        network.to(memory_format=torch.channels_last)
+        return lambda images: network(torch.stack([transform(image) for image in images]))
+
+    from transformers import AutoImageProcessor, AutoModel  # noqa: PLC0415  # an extra, which timm's models do not need
+
+    model, processor = AutoModel.from_pretrained(name).eval(), AutoImageProcessor.from_pretrained(name)
+    if crop == "paper":
+        processor.size = {"shortest_edge": processor.crop_size["height"]}
+    return lambda images: model(**processor(images, return_tensors="pt")).pooler_output.flatten(1)
+
+
+def score_logistic(features: np.ndarray, labels: np.ndarray, splits: dict[str, np.ndarray]) -> str:
+    """Choose the penalty on the validation images, fit again with them, and test; C is 1 / lambda."""
+    train, valid, test = splits["train"], splits["valid"], splits["test"]
+    classifier, scores = LogisticRegression(max_iter=1000, warm_start=True), []
+    for strength in STRENGTHS:
+        classifier.set_params(C=1 / strength).fit(features[train], labels[train])
+        scores.append(balanced_accuracy_score(labels[valid], classifier.predict(features[valid])))
+    best, both = STRENGTHS[np.argmax(scores)], np.concatenate([train, valid])
+    classifier = LogisticRegression(C=1 / best, max_iter=5000, tol=1e-6).fit(features[both], labels[both])
+    return f"lambda {best:.3g}, {format_scores(labels[test], classifier.predict(features[test]))}"
+
+
+def score_knn(features: np.ndarray, labels: np.ndarray, splits: dict[str, np.ndarray]) -> str:
+    """Choose the number of neighbours on the validation images, and test it."""
+    train, valid, test = splits["train"], splits["valid"], splits["test"]
+    classifiers = [
+        KNeighborsClassifier(k, metric="cosine", weights=lambda distance: np.exp((1 - distance) / TEMPERATURE))
+        for k in NEIGHBOURS
+    ]
+    best = max(
+        classifiers, key=lambda knn: knn.fit(features[train], labels[train]).score(features[valid], labels[valid])
+    )
+    return f"{best.n_neighbors} neighbours, {format_scores(labels[test], best.predict(features[test]))}"
+
+
+def format_scores(labels: np.ndarray, predicted: np.ndarray) -> str:
+    per_class, top1 = balanced_accuracy_score(labels, predicted), accuracy_score(labels, predicted)
+    return f"mean per class {100 * per_class:.2f}, top-1 {100 * top1:.2f}"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("model", help="a name at huggingface.co, such as timm/resnet50.tv_in1k")
+    parser.add_argument("source", type=Path, help="the folder that contains 101_ObjectCategories")
+    parser.add_argument("--features", type=Path, required=True, help="a .npy file that keeps the features")
+    crops = "the library's own crop (224 of 256 pixels), or the paper's (the largest central square)"
+    parser.add_argument("--crop", choices=("library", "paper"), default="library", help=crops)
+    options = parser.parse_args()
+
+    dataset = caltech101.read(options.source, DATASETS["caltech101"])
+    if not options.features.exists():
+        embed, parts = load_model(options.model, options.crop), []
+        for start in track(range(0, len(dataset.names), BATCH), options.model):
+            numbers = range(start, min(start + BATCH, len(dataset.names)))
+            with torch.inference_mode():
+                parts.append(embed([Image.open(io.BytesIO(dataset.image(n))).convert("RGB") for n in numbers]).clone())
+        np.save(options.features, torch.cat(parts).numpy())
+    features, splits = np.load(options.features).astype(np.float64), dict(dataset.splits)
+    print(f"{options.model}, {options.crop} crop, logistic: {score_logistic(features, dataset.labels, splits)}")
+    print(f"{options.model}, {options.crop} crop, kNN: {score_knn(features, dataset.labels, splits)}")
+
+
+if __name__ == "__main__":
+    main()
