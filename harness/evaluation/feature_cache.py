@@ -135,7 +135,7 @@ class FeatureCache:
     def take(self, split: str) -> LabelledFeatures:
         """Return the features of a split in every process, and forget them, so that the caller may overwrite them."""
         self._load_or_compute(split)
-        return self._sum_over_ranks(self._loaded.pop(split, None) or self._zeros(split))
+        return self._sum_over_ranks(self._loaded.pop(split) if split in self._loaded else self._zeros(split))
 
     def _load_or_compute(self, split: str) -> None:
         if broadcast_from_rank0(lambda: split in self._loaded or self._load(split)):

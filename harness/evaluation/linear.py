@@ -26,7 +26,8 @@ from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, choose_by_top1
 from harness.evaluation.work_meter import WorkMeter
-from harness.models.resnet import ResNet, initialise_weights
+from harness.models.encoder import Encoder
+from harness.models.resnet import initialise_weights
 from harness.specs.linear import LinearData, LinearSpec
 from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
@@ -41,7 +42,7 @@ class LinearEvaluation:
     name = "linear"
 
     def __init__(
-        self, spec: LinearSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
+        self, spec: LinearSpec, encoder: Encoder, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
     ) -> None:
         self.spec, self.device, self.ranks = spec, ranks.device, ranks
         self._feed = ViewFeed(spec, (training_view(spec.data),), dataset, ranks)

@@ -121,7 +121,7 @@ class _Storages:
 
     def fill(self, key: str, data: bytes) -> None:
         """Copy the numbers of a storage into it; raise ValueError if they are too few or too many."""
-        memoryview(self.by_key[key].view(torch.uint8).numpy())[:] = data
+        self.by_key[key].view(torch.uint8).numpy().data[:] = data
 
     def _look_up(self, reference: Any) -> Tensor | Skipped:
         if reference[0] != "storage" or not isinstance(reference[1], torch.dtype):
