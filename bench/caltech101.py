@@ -1,7 +1,7 @@
 """Evaluate a published encoder on Caltech-101 with other people's code alone, to check the harness's numbers.
 
 The model's own library builds the network and preprocesses the images, and scikit-learn fits the classifiers of
-`transfer_linear` and `knn_imagenet`. Only the split comes from the harness. docs/results/caltech101.md has the results.
+`transfer_linear` and `transfer_knn`. Only the split comes from the harness. docs/results/caltech101.md has the results.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 import numpy as np
 import timm
 import torch
-from PIL import Image
+from PIL import Image, ImageOps
 from rich.progress import track
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import accuracy_score, balanced_accuracy_score
@@ -29,11 +29,21 @@ NEIGHBOURS, TEMPERATURE = (20, 200), 0.07
 BATCH = 4
 
 
-def load_model(name: str, crop: str) -> Callable[[list[Image.Image]], Tensor]:
+def read_image(content: bytes, thumbnail: str | None) -> Image.Image:
+    """Decode an image; with `thumbnail`, shrink it to CIFAR's 32 pixels, and pass it through a file of this format."""
+    image = Image.open(io.BytesIO(content)).convert("RGB")
+    if thumbnail is None:
+        return image
+    file = io.BytesIO()
+    ImageOps.fit(image, (32, 32)).save(file, thumbnail, quality=75)
+    return Image.open(file)
+
+
+def load_model(name: str, crop: str, size: int) -> Callable[[list[Image.Image]], Tensor]:
     """Return a function from images to features, which uses only the model's own library."""
     if name.startswith("timm/"):
         network = timm.create_model(f"hf-hub:{name}", pretrained=True, num_classes=0).eval()
-        settings = timm.data.resolve_model_data_config(network)
+        settings = timm.data.resolve_model_data_config(network) | {"input_size": (3, size, size)}
         if crop == "paper":
             settings |= {"crop_pct": 1.0, "interpolation": "bicubic"}
         transform = timm.data.create_transform(**settings)
@@ -43,8 +53,8 @@ def load_model(name: str, crop: str) -> Callable[[list[Image.Image]], Tensor]:
     from transformers import AutoImageProcessor, AutoModel  # noqa: PLC0415  # an extra, which timm's models do not need
 
     model, processor = AutoModel.from_pretrained(name).eval(), AutoImageProcessor.from_pretrained(name)
-    if crop == "paper":
-        processor.size = {"shortest_edge": processor.crop_size["height"]}
+    resized = size if crop == "paper" else size * processor.size["shortest_edge"] // processor.crop_size["height"]
+    processor.size, processor.crop_size = {"shortest_edge": resized}, {"height": size, "width": size}
     return lambda images: model(**processor(images, return_tensors="pt")).pooler_output.flatten(1)
 
 
@@ -85,15 +95,17 @@ def main() -> None:
     parser.add_argument("--features", type=Path, required=True, help="a .npy file that keeps the features")
     crops = "the library's own crop (224 of 256 pixels), or the paper's (the largest central square)"
     parser.add_argument("--crop", choices=("library", "paper"), default="library", help=crops)
+    parser.add_argument("--size", type=int, default=224, help="the height and width of the model's images")
+    parser.add_argument("--thumbnail", choices=("png", "jpeg"), help="store each image with 32 pixels in this format")
     options = parser.parse_args()
 
     dataset = caltech101.read(options.source, DATASETS["caltech101"])
     if not options.features.exists():
-        embed, parts = load_model(options.model, options.crop), []
+        embed, parts = load_model(options.model, options.crop, options.size), []
         for start in track(range(0, len(dataset.names), BATCH), options.model):
             numbers = range(start, min(start + BATCH, len(dataset.names)))
             with torch.inference_mode():
-                parts.append(embed([Image.open(io.BytesIO(dataset.image(n))).convert("RGB") for n in numbers]).clone())
+                parts.append(embed([read_image(dataset.image(n), options.thumbnail) for n in numbers]).clone())
         np.save(options.features, torch.cat(parts).numpy())
     features, splits = np.load(options.features).astype(np.float64), dict(dataset.splits)
     print(f"{options.model}, {options.crop} crop, logistic: {score_logistic(features, dataset.labels, splits)}")
