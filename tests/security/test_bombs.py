@@ -120,4 +120,5 @@ def test_no_small_file_fills_the_memory(bomb: Callable[[Path], list[str]], tmp_p
     done = subprocess.run(command, capture_output=True, text=True, env=home, check=False)
     assert int(done.stdout) * 1024 < ALLOWED, done.stderr[-500:]
     assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr[-2000:]
-    assert "cannot be read" in done.stderr
+    # the object of the checkpoint is skipped, so it never gets as far as the limit
+    assert ("holds a whole builtins.bytearray" if bomb is checkpoint else "cannot be read") in done.stderr
