@@ -147,11 +147,11 @@ def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest
 def test_only_torch_is_imported() -> None:
     """Check that training and its benchmark import no package that a GPU machine may lack, such as Ray or MLflow."""
     modules = ("harness.execution.standalone", "bench.step")
+    others = ("ray", "mlflow", "yaml", "ffcv", "rich", "pandas", "sklearn", "pydantic", "timm", "huggingface_hub")
     program = (
         f"import importlib, sys\nfor module in {modules}:\n"
         "    importlib.import_module(module)\n"
-        "    print(module, [name for name in ('ray', 'mlflow', 'yaml', 'ffcv', 'rich', 'pandas', 'sklearn', 'pydantic')"
-        " if name in sys.modules])"
+        f"    print(module, [name for name in {others} if name in sys.modules])"
     )
     done = subprocess.run([sys.executable, "-c", program], cwd=CHECKOUT, capture_output=True, text=True, check=True)
     assert done.stdout.splitlines() == [f"{module} []" for module in modules]
