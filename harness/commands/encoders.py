@@ -22,6 +22,7 @@ from harness.config.sweep_file import sweep_names
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError, UserError
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
+from harness.core.parallel_map import usable_cores
 from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
@@ -37,7 +38,9 @@ ENCODER_HELP = (
     "a model on the hub such as timm/resnet50.tv_in1k, a folder of timm or transformers, a checkpoint, a .py file, a "
     "cell such as table5b:byol, a sweep, or a name from `harness import --as`"
 )
-LIBRARY_BYTES = 1_500_000_000  # the memory that timm or transformers may need themselves, and for two images
+# The memory that timm or transformers may need themselves, and for two images. The libraries that they load reserve a
+# stack and buffers for each core, which count towards the limit even if they are never used.
+LIBRARY_BYTES, LIBRARY_BYTES_PER_CORE = 1_500_000_000, 100_000_000
 _RUN_KEY = re.compile(r"[0-9a-f]{1,16}")
 
 
@@ -113,7 +116,8 @@ def import_word(word: str, name: str | None, profile: str, options: ImportOption
 def _import_path(path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], word: str) -> str:
     if path.suffix == ".py":  # the user's own code, which may load weights of any size
         return _import_in_this_process(path, name, options, say, word)
-    limit = memory_limit_for(path) + LIBRARY_BYTES  # any checkpoint may turn out to hold a network of timm
+    # any checkpoint may turn out to hold a network of timm
+    limit = memory_limit_for(path) + LIBRARY_BYTES + LIBRARY_BYTES_PER_CORE * usable_cores()
     # import the module before memory is limited, so that torch's own memory does not count towards the limit
     module, arguments = "harness.interop.importing", (path, name, options, say, word)
     return run_with_memory_limit(_import_in_this_process, *arguments, limit_bytes=limit, files=word, preload=module)

@@ -20,7 +20,7 @@ class UserError(Exception):
         return self.problem if self.remedy is None else f"{self.problem}; {self.remedy}"
 
 
-def first_line(error: Exception) -> str:
+def first_line(error: BaseException) -> str:
     """Return the first line of an error message; if the message is empty, return the type of the error."""
     return (str(error).strip().splitlines() or [type(error).__name__])[0]
 

@@ -24,6 +24,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import ImportedEncoderSpec
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096
+_SMALL_IMAGE_SIZE = 32  # enough to try a ResNet, which takes any size
 ASSUMED_NORMALISATION = "ImageNet's mean and deviation are assumed (--mean, --std)"
 SAME_FEATURES = 1e-5  # the largest difference of two networks that count as one, as a share of the largest feature
 
@@ -57,6 +58,10 @@ def check_resnet(
     for name, tensor in state.items():
         if not tensor.isfinite().all():
             raise ConfigError(f"{word}: {name} holds NaN or infinity", "take a checkpoint from before it diverged")
+    with torch.device("meta"):
+        network = build_imported_encoder(encoder, width)
+    network.load_state_dict(state, assign=True)
+    _compute_features(network, _draw_images(_SMALL_IMAGE_SIZE), word)  # finite weights may still overflow
     mean, std = _choose_normalisation(conventions.mean, conventions.std, options, word)
     spec = ImportedEncoderSpec(
         kind="imported",
@@ -89,11 +94,10 @@ def check_library_model(model: LibraryModel, options: ImportOptions, word: str) 
         mean=mean,
         std=std,
     )
-    side = size or ASSUMED_IMAGE_SIZE
-    images = torch.randn(2, 3, side, side, generator=torch.Generator().manual_seed(0))
+    images = _draw_images(size or ASSUMED_IMAGE_SIZE)
     encoder = wrap_network(model.network.float().cpu(), spec)
     features = _compute_features(encoder, images, word)
-    notes = () if model.mean is not None or options.mean else (ASSUMED_NORMALISATION,)
+    notes = model.notes if model.mean is not None or options.mean else (*model.notes, ASSUMED_NORMALISATION)
     if resnet := _as_our_resnet(model.network, EncoderConventions(mean=mean, std=std), images, features):
         return replace(resnet, image_size=size, notes=notes)
     state = {name: tensor.clone(memory_format=torch.contiguous_format) for name, tensor in encoder.state_dict().items()}
@@ -107,6 +111,10 @@ def check_library_model(model: LibraryModel, options: ImportOptions, word: str) 
         problem = f"{word} gives other features when it is built again from its state_dict"
         raise ConfigError(problem, "keep all its tensors in parameters or buffers, and draw nothing in eval mode")
     return CheckedEncoder(spec, state, size, model.definition, notes)
+
+
+def _draw_images(side: int) -> Tensor:
+    return torch.randn(2, 3, side, side, generator=torch.Generator().manual_seed(0))
 
 
 def _compute_features(encoder: nn.Module, images: Tensor, word: str) -> Tensor:

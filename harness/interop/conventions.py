@@ -117,8 +117,10 @@ class EncoderConventions:
         return cls(spec.padding, spec.inputs, spec.mean, spec.std)
 
     def __str__(self) -> str:
-        own = f" (mean {self.mean}, std {self.std})" if self.mean else ""
-        return f"{self.padding} padding and {self.inputs} inputs{own}"
+        if not (self.mean and self.std):
+            return f"{self.padding} padding and {self.inputs} inputs"
+        mean, std = (",".join(map(str, values)) for values in (self.mean, self.std))
+        return ("" if self.padding == "torch" else f"{self.padding} padding, ") + f"mean {mean} and deviation {std}"
 
     def apply_to(self, encoder: ResNet) -> None:
         """Make `encoder` pad and scale normalised images by these conventions, without changing its weights."""

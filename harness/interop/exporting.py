@@ -41,11 +41,12 @@ def export_encoder(
     metadata = encoder_metadata(runs, key)
     metadata["image_size"] = metadata["image_size"] or image_size
     shown = f"{metadata['encoder']} of width {metadata['width']}, {metadata['norm']} norm, {_conventions(metadata)}"
+    if "library" in metadata:
+        shown = f"{metadata['encoder']} ({metadata['library']})"
     if form != "safetensors" and not library_has_model(metadata, form):
         raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
     tensors = load_encoder_tensors(runs, key)
     if "library" in metadata:
-        shown = f"{metadata['encoder']} ({metadata['library']})"
         tensors = {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
     if form == "safetensors":
         path = out or Path(f"{metadata['encoder']}-{key}.safetensors")

@@ -11,7 +11,7 @@ from typing import Any
 
 from torch import Tensor
 
-from harness.config.encoder_descriptions import check_name_is_free, write_description
+from harness.config.encoder_descriptions import FILE_ENDINGS, check_name_is_free, write_description
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
 from harness.core.redaction import escape_controls
@@ -26,8 +26,14 @@ from harness.interop.checkpoint_layouts import WHOLE_FILE, find_encoder
 from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
 from harness.interop.deepmind_pickle import read_deepmind_checkpoint
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
-from harness.interop.library_models import load_model_folder, load_python_model, load_timm_model
-from harness.interop.model_folders import WEIGHTS_FILES, is_model_folder, list_model_files
+from harness.interop.library_models import (
+    PLAIN_VIT,
+    load_exported_model,
+    load_model_folder,
+    load_python_model,
+    load_timm_model,
+)
+from harness.interop.model_folders import CONFIG_FILE, WEIGHTS_FILES, is_model_folder, list_model_files
 from harness.interop.simclr import read_simclr_encoder
 from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, is_tensorflow_checkpoint
 from harness.interop.torch_files import (
@@ -35,6 +41,7 @@ from harness.interop.torch_files import (
     is_torch_file,
     read_checkpoint,
     read_image_size,
+    read_metadata,
     read_safetensors,
 )
 from harness.models.tensor_files import save_tensors
@@ -96,8 +103,8 @@ def store_encoder(
     size = encoder.image_size or ASSUMED_IMAGE_SIZE
     described = write_description(name, spec, size, {**source, "word": word})
     shape = f"of width {spec.width}" if spec.has_feature_maps else f"with {spec.features} features"
-    shown = f"{spec.encoder} {shape} for {size} px, {EncoderConventions.of(spec)}"
-    say(f"{shown}, from {source['origin']}: {runs.attempt_folder(key)}")
+    unusual = "" if (conventions := EncoderConventions.of(spec)) == TORCH_CONVENTIONS else f", {conventions}"
+    say(f"{word}: {spec.encoder} {shape} for {size} px{unusual}, from {source['origin']}: {runs.attempt_folder(key)}")
     for note in encoder.notes:
         say(f"{word}: {note}")
     if encoder.image_size is None:
@@ -116,7 +123,21 @@ def _read_encoder(file: Path, options: ImportOptions, word: str) -> tuple[Checke
         model = load_model_folder(file, word) if file.is_dir() else load_python_model(file)
         source = {"file": file.name, "origin": model.library, "sha256": sha256}
         return check_library_model(model, options, word), source
+    if file.is_dir() and not any(file.glob("*.index")):
+        first = min((str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)), default=None)
+        remedy = "name a folder that timm or transformers has saved, or a file" + (f" such as {first}" if first else "")
+        raise ConfigError(f"{word} is a folder without {CONFIG_FILE}", remedy)
+    return _read_checkpoint_encoder(file, options, word)
+
+
+def _read_checkpoint_encoder(file: Path, options: ImportOptions, word: str) -> tuple[CheckedEncoder, dict[str, str]]:
+    """Return the encoder in a file of tensors or in a checkpoint of TensorFlow, and facts about the file."""
     content, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
+    facts = read_metadata(file) if source["origin"] == "safetensors" else {}
+    if {"library", "definition"} <= facts.keys():
+        model = load_exported_model(facts, content, word)
+        model = replace(model, image_size=read_image_size(file), mean=conventions.mean, std=conventions.std)
+        return check_library_model(model, options, word), source
     exported_padding = "stem_padding=2" if conventions.padding == "wide_stem" else None
     try:
         found = find_encoder(content, options.part, options.architecture or exported_padding)
@@ -128,7 +149,7 @@ def _read_encoder(file: Path, options: ImportOptions, word: str) -> tuple[Checke
         config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
         model = replace(load_timm_model(config, found.tensors, word), image_size=architecture.image_size)
         if "embed_dim" in architecture.arguments:  # the name by which timm builds it would tell of other sizes
-            model = replace(model, architecture="vit")
+            model = replace(model, architecture=PLAIN_VIT)
         encoder = check_library_model(model, options, word)
     else:
         if architecture.has_wide_padding or exported_padding:

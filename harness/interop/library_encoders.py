@@ -142,7 +142,7 @@ def errors_of_network(path: object, remedy: str | None = None) -> Iterator[None]
         yield
     except (UserError, MemoryError, torch.OutOfMemoryError):
         raise
-    except Exception as error:  # a library may raise any type of error for a configuration that it does not expect
+    except (Exception, SystemExit) as error:  # a library may raise any type of error, and a script may end itself
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
         where = f"{path}:{lines[-1]}" if lines else path
         raise ConfigError(f"{where}: {type(error).__name__}: {first_line(error)[:300]}", remedy) from error

@@ -7,8 +7,9 @@ import inspect
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import torch
@@ -16,6 +17,7 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
+from harness.interop.hub import forbid_fetching
 from harness.interop.library_encoders import (
     build_python_network,
     build_timm_network,
@@ -34,6 +36,7 @@ from harness.interop.model_folders import (
 from harness.interop.torch_files import read_safetensors, read_state_dict
 from harness.specs.imported import Library
 
+PLAIN_VIT = "vit"  # the name of a ViT whose sizes come from the tensors of a checkpoint
 # arguments with which timm would read or fetch other files
 _TIMM_LOADING = re.compile(r"pretrained.*|checkpoint_path|cache_dir")
 # arguments by which the position embeddings or attention masks of timm's models follow the size of the images
@@ -60,6 +63,7 @@ class LibraryModel:
     Attributes:
         definition: what `build_library_encoder` needs to build the network again.
         image_size, mean, std: what the model says about its images, unchecked; None if it says nothing.
+        notes: what the user should know about its weights.
 
     """
 
@@ -70,11 +74,13 @@ class LibraryModel:
     image_size: Any = None
     mean: Any = None
     std: Any = None
+    notes: tuple[str, ...] = ()
 
 
 def load_model_folder(folder: Path, word: str) -> LibraryModel:
     """Load the model that timm or transformers has saved in a folder; messages call it `word`."""
-    library, config = find_library(folder, word), read_json_object(folder / CONFIG_FILE, word)
+    config = read_json_object(folder / CONFIG_FILE, word)
+    library = find_library(config, word)
     tensors: dict[str, Tensor] = {}
     for file in list_weights_files(folder, word):
         if not file.is_file():
@@ -84,8 +90,24 @@ def load_model_folder(folder: Path, word: str) -> LibraryModel:
         return load_timm_model(config, tensors, word)
     has_preprocessor = (folder / PREPROCESSOR_FILE).is_file()
     prepared = read_json_object(folder / PREPROCESSOR_FILE, word) if has_preprocessor else {}
-    with errors_of_network(word):
+    with errors_of_network(word), forbid_fetching():
         return _load_transformers_model(config, prepared, tensors, word)
+
+
+def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], word: str) -> LibraryModel:
+    """Load a model that `harness export` has written with its definition, which is checked like any configuration."""
+    if facts["library"] not in ("timm", "transformers"):
+        problem = f"{word} is built by the Python code in its metadata, which is never executed"
+        raise ConfigError(problem, "name a Python file whose load_weights reads it")
+    with errors_of_network(word, "export it again"), forbid_fetching():
+        settings = json.loads(facts["definition"])
+        if facts["library"] == "transformers":
+            if find_library(settings["config"], word) != "transformers":
+                raise ConfigError(f"{word}: its metadata is no configuration of transformers", "export it again")
+            return _load_transformers_model(settings["config"], {}, tensors, word)
+        config = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
+        model = load_timm_model(config, tensors, word)
+    return replace(model, architecture=PLAIN_VIT) if facts.get("encoder") == PLAIN_VIT else model
 
 
 def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], word: str) -> LibraryModel:
@@ -185,12 +207,26 @@ def load_python_model(path: Path) -> LibraryModel:
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(0)  # a file that loads no weights then always gives the same encoder
         module = execute_python_file(source, path)
-        network = build_python_network(module, path)
-        if hasattr(module, "load_weights"):
-            with errors_of_network(path):
-                module.load_weights(network)
+        # the tensors in which two networks of the file differ are those that it leaves random
+        network, second = _build_with_weights(module, path), _build_with_weights(module, path)
+    with errors_of_network(path):
+        tensors, others = network.state_dict(), second.state_dict()
+        drawn = [name for name, tensor in tensors.items() if not torch.equal(tensor, others[name])]
+    notes = []
+    if drawn:
+        notes.append(f"{len(drawn)} of its tensors are random, such as {drawn[0]}; load_weights(encoder) can load them")
+    elif tensors and not hasattr(module, "load_weights"):
+        notes.append("build_encoder() seems to load weights; runs may call it, so do that in load_weights(encoder)")
     size, mean, std = (getattr(module, name, None) for name in ("IMAGE_SIZE", "MEAN", "STD"))
-    return LibraryModel("python", type(network).__name__, network, source, size, mean, std)
+    return LibraryModel("python", type(network).__name__, network, source, size, mean, std, tuple(notes))
+
+
+def _build_with_weights(module: ModuleType, path: Path) -> nn.Module:
+    network = build_python_network(module, path)
+    if hasattr(module, "load_weights"):
+        with errors_of_network(path):
+            module.load_weights(network)
+    return network
 
 
 def with_torchvision_names(tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:

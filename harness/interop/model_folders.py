@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Mapping
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -19,7 +21,11 @@ WEIGHTS_FILES = (
     "pytorch_model.bin",
     "pytorch_model.bin.index.json",
 )
+_FILE_NAME = re.compile(r"[^/\0\ud800-\udfff]{1,255}")
 MAX_JSON_BYTES = 20_000_000  # a configuration may name the 21,843 classes of ImageNet-21k
+# Settings by which transformers would load another model, a file or a kernel. `attribute_map` gives settings other
+# names, and the last two are passed on to timm.
+_LOADING_SETTINGS = re.compile(r".*(backbone|quantization).*|attribute_map|architecture|model_args")
 
 
 def is_model_folder(path: Path) -> bool:
@@ -48,11 +54,10 @@ def read_json_object(path: Path, word: str) -> dict[str, Any]:
     return content
 
 
-def find_library(folder: Path, word: str) -> Literal["timm", "transformers"]:
+def find_library(config: Mapping[str, Any], word: str) -> Literal["timm", "transformers"]:
     """Return the library of a model; raise ConfigError if its configuration shows that it cannot be an encoder."""
-    config = read_json_object(folder / CONFIG_FILE, word)
-    own_file = "build it in a Python file of your own, and name that file"
-    if "auto_map" in config:
+    own_file, names = "build it in a Python file of your own, and name that file", _list_setting_names(config)
+    if "auto_map" in names:
         raise ConfigError(f"{word} needs code from its repository, which is never executed", f"to trust it, {own_file}")
     if "architecture" in config:
         return "timm"
@@ -60,11 +65,26 @@ def find_library(folder: Path, word: str) -> Literal["timm", "transformers"]:
         raise ConfigError(f"{word}: its {CONFIG_FILE} is neither timm's nor that of transformers", own_file)
     if "vocab_size" in config and not {"vision_config", "image_size", "num_channels"} & config.keys():
         raise not_for_images(word, config["model_type"])
-    # such models would fetch further models, or kernels
-    if config.get("is_encoder_decoder") or any("backbone" in name or "quantization" in name for name in config):
+    if loading := next(filter(_LOADING_SETTINGS.fullmatch, names), None):
+        raise ConfigError(f"{word} sets {loading}, by which transformers could load other files or code", own_file)
+    if config.get("is_encoder_decoder"):
         raise ConfigError(f"{word} is a {config['model_type']} model, and no plain encoder of images", own_file)
     require_transformers(word)
     return "transformers"
+
+
+def _list_setting_names(config: Mapping[str, Any]) -> list[str]:
+    """Return the names of all settings, also those of the models inside a model, but not the names of classes."""
+    names: list[str] = []
+    waiting: list[Any] = [dict(config)]
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, dict):
+            names += value
+            waiting += (inner for name, inner in value.items() if name != "label2id")
+        elif isinstance(value, list):
+            waiting += value
+    return names
 
 
 def not_for_images(word: str, model_type: object) -> ConfigError:
@@ -87,7 +107,7 @@ def list_weights_files(folder: Path, word: str) -> list[Path]:
     if first.suffix != ".json":
         return [first]
     parts = read_json_object(first, word).get("weight_map")
-    if not isinstance(parts, dict) or not all(isinstance(name, str) and "/" not in name for name in parts.values()):
+    if not isinstance(parts, dict) or not all(isinstance(x, str) and _FILE_NAME.fullmatch(x) for x in parts.values()):
         raise ConfigError(f"{word}: its {first.name} must name files in the same folder", "fetch it again")
     return [folder / name for name in sorted(set(parts.values()))]
 

@@ -229,8 +229,13 @@ def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]
         raise ConfigError(f"{path} is truncated or not a safetensors file ({error}); fetch it again") from None
 
 
+def read_metadata(path: Path) -> dict[str, str]:
+    """Return the texts in a valid safetensors file, such as the facts that `harness export` writes."""
+    with safe_open(path, "pt") as file:
+        return dict(file.metadata() or {})
+
+
 def read_image_size(path: Path) -> int | None:
     """Return the image size of the pretraining, which `harness export` writes into a valid safetensors file."""
-    with safe_open(path, "pt") as file:
-        size = (file.metadata() or {}).get("image_size", "")
+    size = read_metadata(path).get("image_size", "")
     return int(size) if re.fullmatch(r"[1-9][0-9]{0,4}", size) else None

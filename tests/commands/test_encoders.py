@@ -23,6 +23,7 @@ from harness.commands.encoders import resolve_encoder
 from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names
 from harness.execution.encoders import load_encoder
+from harness.interop.import_options import NO_OPTIONS
 from harness.models.resnet import ResNet
 from harness.planning.site import read_site
 from harness.tracking.spec_file import write_spec
@@ -52,8 +53,6 @@ def fetched(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     def download(name: str, file: str, local_dir: Path) -> None:
         if name == "some/gated":
             raise hub_error(errors.GatedRepoError, 403)
-        if name == "some/offline":
-            raise errors.LocalEntryNotFoundError("no file") from ConnectionError("Name or service not known")
         if not Path("hub", name).is_dir():
             raise hub_error(errors.RepositoryNotFoundError, 401)
         if not Path("hub", name, file).is_file():
@@ -61,6 +60,7 @@ def fetched(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         local_dir.mkdir(exist_ok=True)
         files.append(Path(shutil.copy(Path("hub", name, file), local_dir)).name)
 
+    monkeypatch.setattr(huggingface_hub, "get_hf_file_metadata", lambda _url: None)
     monkeypatch.setattr(huggingface_hub, "hf_hub_download", download)
     return files
 
@@ -86,7 +86,6 @@ def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Pa
     ("word", "message"),
     [
         ("some/gated", "is a gated model; accept its terms"),
-        ("some/offline", "cannot be fetched from the hub (Name or service not known)"),
         ("some/missing", "no model that the hub gives you"),
         ("some/code", "needs code from its repository"),
         ("some/text", "takes no images"),
@@ -114,6 +113,28 @@ def test_words_that_give_no_encoder(
     assert message in line
     assert set(fetched) <= {"config.json"}
     assert not any(path.is_file() for path in read_site().home.rglob("*"))
+
+
+def test_no_network_is_reported_at_once(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check with the hub's own client, which would try for 25 seconds, and an address at which nothing listens."""
+    address = "http://127.0.0.1:1/{repo_id}/resolve/{revision}/{filename}"
+    monkeypatch.setattr("huggingface_hub.constants.HUGGINGFACE_CO_URL_TEMPLATE", address)
+    waits: list[float] = []
+    monkeypatch.setattr("huggingface_hub.utils._http.time", SimpleNamespace(sleep=waits.append))
+    assert main(["evaluate", "some/model"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "some/model cannot be fetched from the hub" in line
+    assert "refused" in line
+    assert not waits
+    assert not any(path.is_file() for path in read_site().home.rglob("*"))
+
+
+def test_the_memory_of_an_import_grows_with_the_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that there is room for the stack (8 MB) and OpenBLAS's buffer (32 MB) of each thread of a large machine."""
+    monkeypatch.setattr(encoders, "usable_cores", lambda: 256)
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda *_, limit_bytes, **__: limit_bytes)
+    Path("last.pth").touch()
+    assert int(encoders.import_word("last.pth", None, "laptop", NO_OPTIONS, print)) > 256 * 40e6
 
 
 def test_two_files_with_one_name_get_a_row_each() -> None:

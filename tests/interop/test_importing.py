@@ -214,7 +214,7 @@ def test_files_that_cannot_be_imported(
         (tmp_path / "nowhere.pth", "x", r"nowhere\.pth cannot be read: No such file"),
         (tmp_path / "weights.h5", "x", r"weights\.h5 is not a file of torch\.save, a safetensors"),
         (tmp_path / "model.ckpt-5", "x", r"model\.ckpt-5\.index cannot be read: No such file"),
-        (tmp_path, "x", "holds 0 TensorFlow checkpoints; name one"),
+        (tmp_path, "x", "is a folder without config.json; name a folder that timm or transformers has saved"),
         (
             GOLDEN / "sharded.ckpt",
             "x",

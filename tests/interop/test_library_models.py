@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+import huggingface_hub
 import pytest
 import torch
 from safetensors.torch import load_file, save_file
@@ -20,6 +21,7 @@ from harness.config.encoder_descriptions import read_description
 from harness.config.experiment_files import experiment_file_names
 from harness.core.errors import ConfigError, DataError
 from harness.execution.encoders import build_encoder, load_encoder
+from harness.interop.exporting import export_encoder
 from harness.interop.import_options import ImportOptions
 from harness.interop.importing import import_encoder
 from harness.models.resnet import ResNet
@@ -150,6 +152,66 @@ def test_timm_loads_an_export(imported: Import, exported: Callable[..., Path]) -
     assert json.loads(Path("out.pth.json").read_text())["mean"] == list(HALF)
 
 
+@pytest.mark.parametrize(
+    ("write", "family"),
+    [
+        (write_timm_folder, "vit"),
+        (write_timm_folder, "convnext"),
+        pytest.param(write_transformers_folder, "vit", marks=pytest.mark.slow),
+    ],
+)
+def test_an_export_is_imported_as_the_same_encoder(
+    write: Callable[..., object], family: str, here: Site, imported: Import
+) -> None:
+    """Check that the configuration, the mean and the size of the images survive, which the tensors do not show."""
+    write(FOLDER, family)
+    key, _ = imported(FOLDER)
+    export_encoder(key, "safetensors", Path("out.safetensors"), here.runs, print, IMAGE_SIZE)
+    assert imported(Path("out.safetensors"), "back")[0] == key
+    assert read_description("back").image_size == IMAGE_SIZE
+
+
+def test_the_code_in_an_export_is_not_executed(imported: Import, exported: Callable[..., Path]) -> None:
+    """Check the export of a Python file's encoder, which contains that file."""
+    key, _ = imported(write_python_encoder(Path("mine.py")))
+    with pytest.raises(ConfigError, match="which is never executed"):
+        imported(exported(key, "safetensors", Path("out.safetensors")), "back")
+    with pytest.raises(ConfigError, match=r"is a Sequential \(python\), which timm has no model for"):
+        exported(key, "timm", Path("out.pth"))
+
+
+@pytest.mark.parametrize(
+    ("family", "line"),
+    [
+        ("convnext", "model: convnext_atto with 32 features for 32 px, from timm"),
+        ("vit", "with 24 features for 32 px, mean 0.5,0.5,0.5 and deviation 0.5,0.5,0.5, from timm"),
+    ],
+)
+def test_the_import_says_only_what_is_unusual(family: str, line: str, imported: Import) -> None:
+    write_timm_folder(FOLDER, family)
+    assert line in imported(FOLDER)[1][0]
+
+
+@pytest.mark.parametrize(
+    ("more", "expected"),
+    [
+        ("", ["2 of its tensors are random, such as 0.weight"]),
+        ("def load_weights(net): nn.init.ones_(net[0].weight)", ["1 of its tensors are random, such as 0.bias"]),
+        ("def load_weights(net): [nn.init.ones_(tensor) for tensor in net.parameters()]", []),
+        (
+            "def build_encoder(build=build_encoder): return build().apply("
+            "lambda part: [nn.init.ones_(tensor) for tensor in part.parameters()])",
+            ["build_encoder() seems to load weights"],
+        ),
+    ],
+)
+def test_weights_that_a_python_file_leaves_random_are_named(more: str, expected: list[str], imported: Import) -> None:
+    """Check a file that loads no weights, some, or all, and one whose every run would have to load them."""
+    _, said = imported(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + more))
+    notes = [line.removeprefix("mine.py: ").partition(";")[0] for line in said if "load_weights" in line]
+    assert notes == expected
+
+
 def test_a_python_file_needs_only_its_run_afterwards(here: Site, imported: Import) -> None:
     """Check the weights and the mean of a file's encoder after its files are gone, and that its copy is verified."""
     defined = runpy.run_path(str(write_python_encoder(Path("mine.py"))))
@@ -184,6 +246,7 @@ def assert_refused(here: Site, imported: Import, path: Path, message: str) -> No
         (PYTHON_ENCODER + "def load_weights(net): net[1].eps = 1.0\n", "other features when it is built again"),
         ("\nimport nothing_of_this_name\n", r"mine\.py:2: ModuleNotFoundError"),
         ("def build_encoder(): return 1\n", "must return a torch.nn.Module, not int"),
+        ("raise SystemExit(0)", r"mine\.py:1: SystemExit"),
         ("", r"has no function build_encoder\(\)"),
     ],
 )
@@ -208,6 +271,7 @@ def change_weights(**changes: Tensor | None) -> None:
         (lambda: (FOLDER / "config.json").write_text("{"), "its config.json cannot be read"),
         (lambda: (FOLDER / "config.json").write_text('{"model_type": "bert", "vocab_size": 9}'), "takes no images"),
         ((FOLDER / "model.safetensors").unlink, "has no weights"),
+        ((FOLDER / "config.json").unlink, "is a folder without config.json; .*such as model/model.safetensors"),
         (lambda: (file := FOLDER / "model.safetensors").write_bytes(file.read_bytes()[:-9]), "is truncated"),
         (lambda: change_weights(cls_token=None), "lacks 1 of the tensors .* cls_token"),
         (lambda: change_weights(extra=torch.ones(1)), "has the tensor extra"),
@@ -219,6 +283,39 @@ def test_folders_that_are_refused(damage: Callable[[], object], message: str, he
     write_timm_folder(FOLDER, "vit")
     damage()
     assert_refused(here, imported, FOLDER, message)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"attribute_map": {"kernel": "_attn_implementation_internal"}, "kernel": "some/kernel"},
+        {"model_type": "timm_wrapper", "model_args": {"checkpoint_path": "other.pth"}},
+        {"model_type": "llava", "vision_config": {"model_type": "timm_wrapper", "architecture": "hf-hub:some/model"}},
+        {"model_type": "llava", "vision_config": {"model_type": "dpt", "backbone": "some/model"}},
+    ],
+)
+def test_settings_that_would_load_something_are_refused(settings: dict[str, Any], here: Site, imported: Import) -> None:
+    """Check a kernel that is named through an alias, and models inside other models."""
+    FOLDER.mkdir()
+    (FOLDER / "config.json").write_text(json.dumps({"model_type": "vit", **settings}))
+    save_file({}, FOLDER / "model.safetensors")
+    assert_refused(here, imported, FOLDER, "by which transformers could load other files or code")
+
+
+@pytest.mark.slow
+def test_transformers_cannot_reach_the_hub(here: Site, imported: Import, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check a model that fetches something while it is built, by a setting that no list of ours knows."""
+    model = write_transformers_folder(FOLDER, "dinov2")
+    monkeypatch.setattr(type(model), "post_init", lambda _: huggingface_hub.get_session().get("http://127.0.0.1:1"))
+    assert_refused(here, imported, FOLDER, "OfflineModeIsEnabled")
+    assert not huggingface_hub.is_offline_mode()
+
+
+def test_a_resnet_with_finite_weights_may_still_return_nan(here: Site, imported: Import) -> None:
+    """Check the checkpoint of a training that was about to diverge."""
+    tensors = write_timm_folder(FOLDER, "resnet").state_dict()
+    torch.save({name: t * 1e20 if "conv" in name else t for name, t in tensors.items()}, "last.pth")
+    assert_refused(here, imported, Path("last.pth"), "returns NaN or infinity")
 
 
 @pytest.mark.slow
