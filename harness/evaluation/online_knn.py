@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable
 from dataclasses import replace
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.knn import KnnClassifier
-from harness.models.norm import find_batch_norms
+from harness.models.norm import copy_network
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
@@ -43,10 +42,7 @@ def build_online_knn(
     dataset = replace(dataset, rehearsal_images=min(dataset.rehearsal_images or most, most))
 
     def accuracies(encoder: ResNet) -> dict[str, float]:
-        groups = {
-            id(layer.group): layer.group for layer in find_batch_norms(encoder)
-        }  # process groups cannot be copied
-        copied, size = copy.deepcopy(encoder, groups).float().eval(), spec.data.image_size
+        copied, size = copy_network(encoder).float().eval(), spec.data.image_size
         extraction = Extraction(crop="224/256", precision=spec.precision)
         store = FeatureCache(None, copied, dataset, size, ranks, note, extraction)
         classifier = KnnClassifier(store, TEMPERATURE, ranks)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterator
 
 import torch
 from torch import Tensor, nn
 
-from harness.models.norm import BatchNorm, StandardisedConv2d
+from harness.models.norm import BatchNorm, StandardisedConv2d, copy_network
 from harness.models.resnet import ResNet
 
 
@@ -20,7 +19,7 @@ def fold_norms(encoder: ResNet) -> ResNet:
     convolution with scaled weights and a bias. Group norm depends on the image and has to stay, but the weights in
     front of it are standardised once, and not in every pass.
     """
-    folded = copy.deepcopy(encoder)
+    folded = copy_network(encoder)
     for owner, convolution_name, norm_name in list(_find_normalised_convolutions(folded)):
         convolution, norm = owner.get_submodule(convolution_name), owner.get_submodule(norm_name)
         if isinstance(convolution, StandardisedConv2d):

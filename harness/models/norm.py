@@ -10,9 +10,10 @@ compiled calls torch's batch-norm kernels, because simple operations would read 
 
 from __future__ import annotations
 
+import copy
 import math
 from collections.abc import Sequence
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 import torch
 import torch.distributed as dist
@@ -23,6 +24,7 @@ from torch.nn import functional as F
 from harness.core.devices import is_accelerator
 
 Norm = Literal["batch", "group"]
+N = TypeVar("N", bound=nn.Module)
 BATCH_STATISTICS = ("seen_means", "seen_variances", "seen_count")
 
 
@@ -138,6 +140,11 @@ def build_norm(features: int, norm: Norm, *, offset: bool = True) -> BatchNorm |
 def find_batch_norms(module: nn.Module) -> list[BatchNorm]:
     """Return every BatchNorm in `module`, in order; `module` can be a BatchNorm itself."""
     return [m for m in module.modules() if isinstance(m, BatchNorm)]
+
+
+def copy_network(network: N) -> N:
+    """Return a deep copy whose batch norms use the original's groups of processes, which cannot be copied."""
+    return copy.deepcopy(network, {id(layer.group): layer.group for layer in find_batch_norms(network)})
 
 
 @torch.no_grad()

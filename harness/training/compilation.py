@@ -7,7 +7,6 @@ of equal shape are compiled only once, which shortens the compilation of a whole
 
 from __future__ import annotations
 
-import copy
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -23,7 +22,7 @@ from harness.core.atomic_write import write_atomically
 from harness.core.devices import can_compile_kernels, compiler_warning
 from harness.models.encoder import Encoder
 from harness.models.heads import MLP
-from harness.models.norm import BatchNorm, find_batch_norms
+from harness.models.norm import BatchNorm, copy_network
 from harness.models.resnet import BasicBlock, Bottleneck, Stem, find_foreign_encoders, set_residual_scales
 from harness.specs.base import Precision
 from harness.training.distributed import gather_objects, world_and_rank
@@ -177,7 +176,7 @@ def compile_networks(state: TrainingState, backend: Backend = "inductor") -> Non
 def compile_encoder(encoder: Encoder, view: Tensor, precision: Precision, options: CompileOptions) -> Encoder:
     """Return a compiled copy of a frozen encoder; if its output differs on any rank, note it and return the encoder."""
     forget_other_forms(("frozen", repr(encoder), view.shape, precision))
-    fast = copy.deepcopy(encoder)
+    fast = copy_network(encoder)
     _compile_blocks(fast, options.backend)
     if options.requested:
         return fast
@@ -212,9 +211,7 @@ def compile_for_training(network: nn.Module, view: Tensor, precision: Precision,
 
 def _find_gradient_fault(network: nn.Module, view: Tensor, precision: Precision, backend: Backend) -> str | None:
     """Return how the gradient of a compiled copy of the network is wrong; None if only its rounding differs."""
-    # process groups cannot be copied, so the copies of the network use the original groups
-    groups = {id(layer.group): layer.group for layer in find_batch_norms(network)}
-    slow, fast = copy.deepcopy(network, dict(groups)), copy.deepcopy(network, dict(groups))
+    slow, fast = copy_network(network), copy_network(network)
     damp_residuals([slow, fast])
     _compile_blocks(fast, backend)
     scale = LARGEST_TRIAL_SCALE if precision == "float16" else 1.0

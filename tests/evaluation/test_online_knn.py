@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 import torch
+import torch.distributed as dist
 
 from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
@@ -14,6 +15,7 @@ from harness.config.profile import read_profile
 from harness.config.table_file import table_ids
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.online_knn import build_online_knn, max_online_images
+from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
@@ -42,6 +44,17 @@ def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
     assert all(watched[step].pop("pretrain.knn_valid_top5") > top1 for step, top1 in measured.items())
     assert watched == alone
     assert all(map(torch.equal, found, expected))
+
+
+def test_an_encoder_whose_statistics_are_shared(digits: Dataset) -> None:
+    """Check the encoder of a training on several processes, whose batch norms hold a group that cannot be copied."""
+    encoder, group = ResNet("resnet_tiny"), dist.ProcessGroup(dist.HashStore(), 0, 1)
+    measure = build_online_knn(SPEC, replace(digits, rehearsal_images=80), ONE, pytest.fail)
+    alone = measure(encoder)
+    for layer in find_batch_norms(encoder):
+        layer.group = group
+    assert measure(encoder) == alone
+    assert encoder.training
 
 
 def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
