@@ -76,7 +76,7 @@ class LogisticEvaluation:
         data = self.spec.data
         record = broadcast_from_rank0(lambda: self._resume_choice(seal))
         images = self._store.expect((data.train, data.select, data.test))
-        self._store.meter.expect("updates", self.total, self._resumed_at, FIT_SHARE * images)
+        self._store.meter.expect("updates", self.total, self._resumed_at, FIT_SHARE * images, is_guess=True)
         for split in (data.train, data.select):
             self._store.prepare(split)
             broadcast_from_rank0(lambda: self._end_if_asked(self._resumed_at))

@@ -25,11 +25,18 @@ class Phase:
 
 @dataclass
 class _Work:
-    """The work of one kind. `weight` is the expected time of one unit, as a multiple of that of an image."""
+    """The work of one kind.
+
+    Attributes:
+        weight: The expected time of one unit, as a multiple of that of an image.
+        is_guess: Whether the weight is so uncertain that the speed of this work says nothing about other work.
+
+    """
 
     total: int = 0
     done: int = 0
     weight: float = 1.0
+    is_guess: bool = False
     timed: int = 0
     timed_s: float = 0.0
 
@@ -49,9 +56,9 @@ class WorkMeter:
         self._kind: WorkKind = "updates"
         self._counted_at: float | None = None
 
-    def expect(self, kind: WorkKind, total: int, done: int = 0, weight: float = 1.0) -> None:
+    def expect(self, kind: WorkKind, total: int, done: int = 0, weight: float = 1.0, is_guess: bool = False) -> None:
         """Announce all work of a kind in the run; `done` is the part that an earlier run or attempt has done."""
-        self._work[kind] = _Work(total, done, weight)
+        self._work[kind] = _Work(total, done, weight, is_guess)
 
     def begin_phase(self, name: str, total: int, kind: WorkKind = "images", done: int = 0) -> None:
         """Begin a pass over `total` images, `done` of which an interrupted attempt has finished."""
@@ -99,15 +106,18 @@ class WorkMeter:
 
         The speed of work that has not begun follows from its weight, and from the speed of the work so far.
         """
-        timed_s = sum(work.timed_s for work in self._work.values())
-        timed_weight = sum(work.timed * work.weight for work in self._work.values())
-        if timed_s < KNOWN_AFTER_S or not timed_weight:
+        if sum(work.timed_s for work in self._work.values()) < KNOWN_AFTER_S:
             return None
+        telling = [work for work in self._work.values() if not work.is_guess]
+        timed_s, timed_weight = sum(work.timed_s for work in telling), sum(work.timed * work.weight for work in telling)
         left_s = 0.0
-        for work in self._work.values():
-            is_known = work.timed > 0 and work.timed_s >= KNOWN_AFTER_S
-            unit_s = work.timed_s / work.timed if is_known else work.weight * timed_s / timed_weight
-            left_s += (work.total - work.done) * unit_s
+        for work in (work for work in self._work.values() if work.done < work.total):
+            if work.timed > 0 and work.timed_s >= KNOWN_AFTER_S:
+                left_s += (work.total - work.done) * work.timed_s / work.timed
+            elif timed_weight:
+                left_s += (work.total - work.done) * work.weight * timed_s / timed_weight
+            else:
+                return None
         return left_s
 
     def _advance(self, units: int) -> None:

@@ -56,7 +56,11 @@ class RunSnapshot:
     def phase(self) -> str | None:
         """Return at which images a running evaluation is, such as `features of train: 512 of 2,525 images`."""
         phase = self.progress.phase if self.progress and self.status == "running" else None
-        return None if phase is None else f"{escape_controls(phase.name)}: {phase.done:,} of {phase.total:,} images"
+        if phase is None:
+            return None
+        # the first batch of a process waits until loader and network are compiled, which can take a minute
+        so_far = f"{phase.done:,} of" if phase.done else "preparing the first batch of"
+        return f"{escape_controls(phase.name)}: {so_far} {phase.total:,} images"
 
     def describe(self) -> str:
         """Return the run's title and, while it is running, its phase, loss and remaining time, if known."""

@@ -28,13 +28,16 @@ class RemainingTime:
 
         The speed is that of the later half of the time since the first progress, so that the time in which processes
         start and compile does not count. If all that is left are running evaluations, they know their own ends better,
-        because they time each of their phases.
+        because they time each of their phases. Until the sweep's speed is known, they also predict those that wait.
         """
         unfinished = [snapshot for snapshot in snapshots if snapshot.status not in (*FINISHED_STATES, "failed")]
-        own_s = [one.progress.left_s for one in unfinished if one.status == "running" and one.progress]
-        known_s = [seconds for seconds in own_s if seconds is not None]
-        if unfinished and len(known_s) == len(unfinished):
-            return max(known_s)
+        by_evaluations_s = _predict_by_evaluations_s(unfinished)
+        if by_evaluations_s is not None and all(snapshot.status == "running" for snapshot in unfinished):
+            return by_evaluations_s
+        by_sweep_s = self._predict_by_sweep_s(snapshots, elapsed_s)
+        return by_evaluations_s if by_sweep_s is None else by_sweep_s
+
+    def _predict_by_sweep_s(self, snapshots: Sequence[RunSnapshot], elapsed_s: float) -> float | None:
         self._done_hours |= _done_hours_by_key(snapshots)
         done = sum(self._done_hours.values())
         if self._first is None and done <= self._hours_before:
@@ -43,13 +46,34 @@ class RemainingTime:
         self._recent.append((elapsed_s, done))
         while len(self._recent) > 2 and self._recent[1][0] <= (first_s + elapsed_s) / 2:
             self._recent.popleft()
-        rest = sum((1 - snapshot.fraction_done) * snapshot.run.cost.device_hours for snapshot in snapshots)
+        rest = sum(map(_hours_left, snapshots))
         watched_s, watched_hours = elapsed_s - first_s, done - first_done
         needed_s = MIN_WATCHED_S if watched_hours >= MIN_FRACTION * (watched_hours + rest) else LONG_WATCHED_S
         since_s, done_then = self._recent[0]
         if watched_s < needed_s or done <= done_then:
             return None
         return rest * (elapsed_s - since_s) / (done - done_then)
+
+
+def _predict_by_evaluations_s(unfinished: Sequence[RunSnapshot]) -> float | None:
+    """Return the seconds that are left if the runs that wait advance as fast as the running evaluations.
+
+    The result is None unless every running run knows its end, and every waiting run is of the kind of a running one.
+    """
+    running = [snapshot for snapshot in unfinished if snapshot.status == "running"]
+    own_s = [one.progress.left_s for one in running if one.progress and one.progress.left_s is not None]
+    if not running or len(own_s) < len(running):
+        return None
+    if len(running) == len(unfinished):
+        return max(own_s)
+    hours_a_second = sum(_hours_left(one) / seconds for one, seconds in zip(running, own_s, strict=True) if seconds)
+    if not hours_a_second or {one.run.spec.kind for one in unfinished} != {one.run.spec.kind for one in running}:
+        return None
+    return max(*own_s, sum(map(_hours_left, unfinished)) / hours_a_second)
+
+
+def _hours_left(snapshot: RunSnapshot) -> float:
+    return (1 - snapshot.fraction_done) * snapshot.run.cost.device_hours
 
 
 def _done_hours_by_key(snapshots: Sequence[RunSnapshot]) -> dict[str, float]:

@@ -46,3 +46,20 @@ def test_images_of_an_earlier_attempt_are_done_but_not_timed() -> None:
     assert (meter.share, meter.left_s) == (0.92, 80)
     meter.count_images(82)
     assert meter.phase == Phase("features of test", 500, 500)
+
+
+def test_fits_say_nothing_about_the_speed_of_images() -> None:
+    """Check that quick fits to features that were found promise no early end, while those of the test are missing."""
+    now = [0.0]
+    meter = WorkMeter(clock=lambda: now[0])
+    meter.expect("images", 9000, done=3000)
+    meter.expect("updates", 46, weight=18.0, is_guess=True)
+    for fit in range(1, 47):
+        now[0] += 0.2
+        meter.count_updates(fit, 46)
+        assert meter.left_s is None
+    meter.begin_phase("features of test", 6000)
+    for _ in range(2):
+        now[0] += 10
+        meter.count_images(20)
+    assert meter.left_s == 5960 / 2

@@ -54,6 +54,8 @@ def test_an_evaluation_shows_its_images(planned: Planning, two_cells: ExpandedTa
     assert live_view.summarize_progress([snapshot], 10, None).endswith(f"at 50%, {images}, 8.4 a second")
     assert snapshot.describe().endswith(f"{images}, about 9 minutes left"), "this is the line of `harness status`"
     assert RemainingTime([snapshot]).predict_s([snapshot], 10) == 540
+    starting = replace(snapshot, progress=replace(snapshot.progress, phase=PhaseProgress("features of test", 0, 6084)))
+    assert starting.phase == "features of test: preparing the first batch of 6,084 images"
 
 
 def test_without_a_terminal_each_end_is_printed_once(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from harness.config.expanded_table import ExpandedTable
@@ -29,3 +31,14 @@ def test_every_eta_is_true(
             etas[now] = eta_s
     assert start_s + 20 <= min(etas) <= known_by_s
     assert etas == pytest.approx({now: end_s - now for now in etas}, rel=0.01)
+
+
+def test_evaluations_predict_those_that_wait(planned: Planning, two_cells: ExpandedTable) -> None:
+    """Check that two running evaluations give an ETA at once for a third, but none for a run of another kind."""
+    runs = planned(two_cells).runs
+    evaluation = next(run for run in runs if not run.spec.is_pretraining)
+    running = RunSnapshot(evaluation, "running", replace(seen(0, 0, 0.0), share=0.0, left_s=600.0))
+    snapshots = [running, running, RunSnapshot(evaluation, "missing", None)]
+    assert RemainingTime(snapshots).predict_s(snapshots, 30) == pytest.approx(900)
+    snapshots[2] = RunSnapshot(next(run for run in runs if run.spec.is_pretraining), "missing", None)
+    assert RemainingTime(snapshots).predict_s(snapshots, 30) is None
