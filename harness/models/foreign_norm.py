@@ -9,8 +9,8 @@ from __future__ import annotations
 from torch import Tensor, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
-from harness.core.errors import ConfigError
 from harness.models.norm import BATCH_STATISTICS, BatchNorm
+from harness.specs.costs import check_trainable
 
 _PLAIN_FORWARDS = (_BatchNorm.forward, nn.SyncBatchNorm.forward)
 # timm's batch norms that go on with `drop` and `act`; they are known by name, because importing timm takes seconds
@@ -50,17 +50,23 @@ class AdoptedBatchNorm(BatchNorm):
 
 def adopt_batch_norms(network: nn.Module) -> None:
     """Replace every foreign batch norm inside `network`; raise ConfigError if one computes what ours cannot."""
+    check_trainable("the encoder", find_training_obstacle(network))
     adopted: dict[nn.Module, AdoptedBatchNorm] = {}  # a layer that is used in two places must remain one layer
     for name, layer in list(network.named_modules(remove_duplicate=False)):
         if not isinstance(layer, _BatchNorm):
             continue
-        if problem := _find_obstacle(layer):
-            remedy = "evaluate it frozen, or use torch.nn.BatchNorm2d with running statistics"
-            raise ConfigError(f"the encoder cannot be trained, because its batch norm {name!r} {problem}", remedy)
         if layer not in adopted:
             adopted[layer] = AdoptedBatchNorm(layer)
         parent, _, attribute = name.rpartition(".")
         setattr(network.get_submodule(parent), attribute, adopted[layer])
+
+
+def find_training_obstacle(network: nn.Module) -> str:
+    """Return which batch norm of a network cannot be replaced, and why; empty if all can."""
+    for name, layer in network.named_modules():
+        if isinstance(layer, _BatchNorm) and (problem := _find_obstacle(layer)):
+            return f"its batch norm {name!r} {problem}"
+    return ""
 
 
 def _find_obstacle(layer: _BatchNorm) -> str | None:

@@ -19,6 +19,7 @@ from harness.interop.infer_architecture import build_imported_encoder
 from harness.models import pass_cost
 from harness.models.encoder import Encoder
 from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
+from harness.models.foreign_norm import find_training_obstacle
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.specs.costs import DenseNetworkCost, EncoderCost
@@ -57,6 +58,7 @@ def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> Enc
             multiply_adds={size: pass_cost.count_multiply_adds(encoder, (1, *image_shape), device)},
             kept_bytes={size: kept},
             map_bytes={size: pass_cost.count_largest_map_bytes(encoder, image_shape, device)},
+            obstacle=find_training_obstacle(encoder),
         )
 
 

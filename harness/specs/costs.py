@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from harness.core.errors import ConfigError
+
 PARAMETER_BYTES = 4
 # The memory for activations that are kept for the backward pass, as a fraction of the memory in float32.
 # Statistics of norm layers stay in float32, so training in bfloat16 needs more than half of the float32 memory.
@@ -29,6 +31,13 @@ class WorkloadShape(NamedTuple):
     encoder: str
     image_size: int
     precision: str = "float32"
+
+
+def check_trainable(encoder: str, obstacle: str) -> None:
+    """Raise ConfigError if an encoder that is to be trained has an obstacle (see `EncoderCost`)."""
+    if obstacle:
+        remedy = "evaluate it frozen, or use torch.nn.BatchNorm2d with running statistics"
+        raise ConfigError(f"{encoder} cannot be trained, because {obstacle}", remedy)
 
 
 @dataclass(frozen=True)
@@ -64,6 +73,7 @@ class EncoderCost:
     multiply_adds: the multiply-adds of a forward pass.
     kept_bytes: the size of the activations that are kept for the backward pass, in float32.
     map_bytes: the size of the largest output of a layer, in float32.
+    obstacle: why the encoder can only be evaluated frozen; empty if it can be trained.
     """
 
     parameters: int
@@ -73,6 +83,7 @@ class EncoderCost:
     multiply_adds: dict[int, int]
     kept_bytes: dict[int, int]
     map_bytes: dict[int, int]
+    obstacle: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -148,6 +159,7 @@ class CostTable:
     def classifier_cost(self, shape: WorkloadShape, classes: int) -> NetworkCost:
         """Return the size and cost of a network that consists of a run's encoder and a linear classifier."""
         encoder, forward = self.encoder_cost(shape)
+        check_trainable(f"the encoder {shape.encoder}", encoder.obstacle)
         head = encoder.features * classes
         return NetworkCost(shape, encoder.parameters + head, forward + head)
 

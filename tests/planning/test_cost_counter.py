@@ -95,3 +95,21 @@ def test_evaluations_are_planned_for_a_gpu(table: str, cell: str, runs: RunsFold
         )
         assert 0 < theirs.flops < ours.flops
         assert theirs.host_hours <= ours.host_hours
+
+
+def test_an_encoder_that_cannot_be_trained(runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the plan refuses to fine-tune a batch norm that ours cannot replace, and evaluates it frozen."""
+
+    def build(_runs: RunsFolder, _key: str) -> Attention:
+        encoder = Attention()
+        encoder.add_module("norm", nn.BatchNorm2d(3, track_running_stats=False))
+        return encoder
+
+    monkeypatch.setattr(cost_counter, "build_encoder", build)
+    frozen, trained = (
+        expand_table("3", "laptop", 1, f"{kind}_byol_pets").replicates[0] for kind in ("linear", "finetune")
+    )
+    costs = read_network_costs.__wrapped__()
+    assert frozen.evaluation.workload(costs, {frozen.subject_key: SPEC}).flops > 0
+    with pytest.raises(ConfigError, match=r"vit_x9@\w+ cannot be trained, because its batch norm 'norm' keeps no"):
+        trained.candidates[0].workload(costs, {trained.subject_key: SPEC})
