@@ -16,6 +16,7 @@ import pandas as pd
 import pytest
 import torch
 from PIL import Image
+from torchvision.transforms.functional import to_tensor
 
 import harness
 from harness.config.expand import expand_table
@@ -104,7 +105,7 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
 
 
 def test_every_form_of_images_gives_the_same_features(request: pytest.FixtureRequest, home: Path) -> None:
-    """Check that arrays, tensors and PIL images give the same features, also on a GPU, and that floats are refused."""
+    """Check that arrays, tensors and PIL images give the same features, also on a GPU, unless they are normalised."""
     encoder = harness.load_encoder(EVALUATION)
     pixels = np.random.default_rng(0).integers(0, 256, (300, 20, 24, 3), np.uint8)
     found = encoder.embed(pixels)
@@ -119,8 +120,14 @@ def test_every_form_of_images_gives_the_same_features(request: pytest.FixtureReq
     assert encoder.embed([]).shape == (0, encoder.features)
     device = "cuda" if torch.cuda.is_available() else request.getfixturevalue("accelerator").NAME
     torch.testing.assert_close(encoder.to(device).embed(pixels[:3]).cpu(), found[:3], rtol=1e-4, atol=1e-4)
-    with pytest.raises(ValueError, match=r"not float32 of shape \(2, 3, 16, 16\)"):
-        encoder.embed(torch.zeros(2, 3, 16, 16))
+    floats = torch.stack([to_tensor(one) for one in pixels[:3]]).requires_grad_()
+    assert torch.equal(encoder.preprocess(floats), encoder.preprocess(pixels[:3]))
+    torch.testing.assert_close(encoder.embed(floats[0]), found[:1], rtol=1e-4, atol=1e-4)
+    for wrong in (encoder.preprocess(floats), floats * 255, floats * torch.nan):
+        with pytest.raises(ValueError, match="must be from 0 to 1"):
+            encoder.embed(wrong)
+    with pytest.raises(ValueError, match=r"not int64 of shape \(2, 3, 16, 16\)"):
+        encoder.embed(torch.zeros(2, 3, 16, 16, dtype=torch.int64))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from itertools import chain, islice
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
 import torch
@@ -31,8 +31,8 @@ from harness.evaluation.frozen_encoder import images_per_batch, prepare_for_infe
 from harness.models.encoder import Encoder
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 
-# a file, a PIL image, or an array or tensor of type uint8 and shape (H, W, 3) or (3, H, W)
-OneImage = str | os.PathLike[str] | Image | NDArray[np.uint8] | Tensor
+# a file, a PIL image, or an array or tensor of shape (H, W, 3) or (3, H, W), with uint8 or floats from 0 to 1
+OneImage = str | os.PathLike[str] | Image | NDArray[Any] | Tensor
 # an image, a folder, images of any sizes, or stacked arrays or tensors
 Images = OneImage | Iterable[OneImage]
 BATCHES_AHEAD = 2  # this many batches are decoded while the network computes
@@ -187,16 +187,22 @@ def _to_path_or_pixels(image: OneImage) -> Path | Tensor:
     if isinstance(image, Image):
         return torch.from_numpy(decode_image(image))
     # torch takes neither read-only arrays nor reversed ones, such as `bgr[..., ::-1]`
-    pixels = image.cpu() if isinstance(image, Tensor) else torch.from_numpy(np.array(image))
+    pixels = image.detach().cpu() if isinstance(image, Tensor) else torch.from_numpy(np.array(image))
     _require_pixels(pixels, (3,))
+    if pixels.is_floating_point():
+        pixels = (255 * pixels.float()).round()  # gives back exactly what torchvision's ToTensor was given
+        if not ((pixels >= 0) & (pixels <= 255)).all():
+            raise ValueError("the floats of an image must be from 0 to 1; for normalised images, call encoder(x)")
+        pixels = pixels.to(torch.uint8)
     return pixels if pixels.shape[2] == 3 else pixels.permute(1, 2, 0)
 
 
-def _require_pixels(pixels: NDArray[np.uint8] | Tensor, dimensions: tuple[int, ...]) -> None:
-    """Raise ValueError unless these are RGB pixels; floats are refused, because their scale cannot be known."""
+def _require_pixels(pixels: NDArray[Any] | Tensor, dimensions: tuple[int, ...]) -> None:
+    """Raise ValueError unless these have the type and shape of RGB pixels."""
     dtype, shape = str(pixels.dtype).removeprefix("torch."), tuple(pixels.shape)
-    if dtype != "uint8" or len(shape) not in dimensions or 3 not in (shape[-3], shape[-1]) or 0 in shape[-3:]:
+    is_colour = dtype == "uint8" or "float" in dtype
+    if not is_colour or len(shape) not in dimensions or 3 not in (shape[-3], shape[-1]) or 0 in shape[-3:]:
         raise ValueError(
-            f"an image must be a path, a PIL image, or uint8 of shape (H, W, 3) or (3, H, W), not {dtype} of shape "
-            f"{shape}; for normalised images, call encoder(x)"
+            f"an image must be a path, a PIL image, or uint8 or floats of shape (H, W, 3) or (3, H, W), not {dtype} "
+            f"of shape {shape}"
         )
