@@ -10,11 +10,13 @@ from harness.commands.addresses import resolve_cell, suggest_missing_run, warn_i
 from harness.commands.arguments import add_profile, positive_int
 from harness.commands.encoders import ENCODER_HELP, find_own_run, names_own_run, resolve_encoder
 from harness.commands.output import pluralize, print_line
+from harness.config.encoder_descriptions import find_image_size
 from harness.core.errors import ConfigError
 from harness.data.raw_files.class_folders import list_image_names
 from harness.evaluation.embedding_file import require_writable_format
 from harness.planning.site import read_site
 from harness.specs.base import EncoderSpec, subject_key
+from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.spec_file import read_spec
 
@@ -76,6 +78,8 @@ def load_embedder(word: str, profile: str, image_size: int | None, size_example:
         if record is not None and record.state == "diverged":
             raise ConfigError(f"{word} has no encoder, because its pretraining diverged") from None
         raise ConfigError(f"{word} has no encoder yet", suggest_missing_run(word, profile)) from None
+    if own_size is None and isinstance(spec, ImportedEncoderSpec):
+        own_size = find_image_size(spec)
     size = image_size or (spec.data.image_size if isinstance(spec, PretrainSpec) else own_size)
     if size is None:
         raise ConfigError(f"{word} was not pretrained here", f"give the size of its images, such as {size_example}")

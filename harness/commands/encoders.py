@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from harness.commands.addresses import resolve_run_key, warn_if_outdated
 from harness.commands.output import print_warning
-from harness.config.encoder_descriptions import FILE_ENDINGS, EncoderDescription, read_description
+from harness.config.encoder_descriptions import FILE_ENDINGS, EncoderDescription, find_image_size, read_description
 from harness.config.expand import declared_cell_ids
-from harness.config.experiment_files import experiment_file_names, unnamed_encoders_folder
+from harness.config.experiment_files import experiment_file_names, folder_for_kind, unnamed_encoders_folder
 from harness.config.sweep_file import sweep_names
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError, UserError
@@ -66,7 +66,7 @@ def resolve_encoder(word: str, profile: str) -> NamedEncoder:
 
     The home remembers which encoder a model of the hub, or files with a certain content, have given.
     """
-    if word in experiment_file_names("imported"):
+    if _names_import(word):
         name = word
         _warn_if_source_changed(name, read_description(name))
     else:
@@ -82,8 +82,18 @@ def resolve_encoder(word: str, profile: str) -> NamedEncoder:
 
 def names_own_run(word: str) -> bool:
     """Return whether a word has the form of a cell, a sweep or a run key, and is no file and no imported encoder."""
-    if word in experiment_file_names("imported") or os.path.exists(word):
+    return not _names_import(word) and not os.path.exists(word) and _has_form_of_own_run(word)
+
+
+def _names_import(word: str) -> bool:
+    """Return whether a word is the name of an import; one that the user has not chosen hides no file and no run."""
+    if word not in experiment_file_names("imported"):
         return False
+    means_more = os.path.exists(word) or os.path.exists(f"{word}.index") or _has_form_of_own_run(word)
+    return not means_more or (folder_for_kind("imported") / f"{word}.yaml").exists()
+
+
+def _has_form_of_own_run(word: str) -> bool:
     return (":" in word and "/" not in word) or word in sweep_names() or bool(_RUN_KEY.fullmatch(word))
 
 
@@ -144,8 +154,7 @@ def _import_own_run(
     spec, state = read_spec(runs, key, EncoderSpec), load_encoder(runs, key).state_dict()
     size, definition = spec.data.image_size if isinstance(spec, PretrainSpec) else None, b""
     if isinstance(spec, ImportedEncoderSpec):
-        described = (read_description(known) for known in experiment_file_names("imported"))
-        size = next((known.image_size for known in described if known.spec == spec), None)
+        size = find_image_size(spec)
         definition = b"" if spec.has_feature_maps else (runs.attempt_folder(key) / spec.definition_file).read_bytes()
     copy = checked_encoders.copy_own_encoder(spec, state, options.image_size or size, definition)
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from argparse import ArgumentParser
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -18,6 +18,7 @@ from harness.commands.run import run
 from harness.commands.sweep_declaration import SweepDraft, compose_sweep, draft_sweep, open_sweep, save_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options
 from harness.config.expand import declared_cell_ids
+from harness.config.experiment_files import experiment_file_names
 from harness.config.sweep_file import SWEEP_OPTIONS, SweepFile, read_sweep, rename_methods, sweep_file_path, sweep_names
 from harness.config.sweep_table import varied_settings
 from harness.core.atomic_write import write_user_file
@@ -78,7 +79,8 @@ def sweep(**arguments: Any) -> int:
         declared, document = read_sweep(sweep_file_path(options.what) if known else Path(options.what))
     else:
         declared, document = compose_sweep(fields, options.name)
-    declared = _import_encoders(declared, document.path.parent, options.profile)
+    imported = experiment_file_names("imported") if known else []  # a saved name does not follow a file of that name
+    declared = _import_encoders(declared, document.path.parent, options.profile, imported)
     if options.write is not None:
         return _write_declaration(_relabel(SweepDraft(declared, document, None), options), options.write, options)
     if known:
@@ -88,14 +90,19 @@ def sweep(**arguments: Any) -> int:
     return plan_or_run(draft, options, run_sweep)
 
 
-def _import_encoders(declared: SweepFile, folder: Path, profile: str) -> SweepFile:
-    """Return a sweep that names its encoders as they are imported; paths are relative to `folder`, that of its file."""
+def _import_encoders(declared: SweepFile, folder: Path, profile: str, imported: Collection[str]) -> SweepFile:
+    """Return a sweep that names its encoders as they are imported.
+
+    Paths are relative to `folder`, that of the sweep's file. The words in `imported` stay as they are.
+    """
     names = {
         word: resolve_encoder(display_path(folder / word) if os.path.exists(folder / word) else word, profile).name
         for word in declared.encoders
+        if word not in imported
     }
     labels = {names.get(name, name): text for name, text in declared.labels.items()}
-    return replace(declared, encoders=tuple(dict.fromkeys(names.values())), labels=labels)
+    encoders = dict.fromkeys(names.get(word, word) for word in declared.encoders)
+    return replace(declared, encoders=tuple(encoders), labels=labels)
 
 
 def plan_or_run(draft: SweepDraft, options: SweepOptions, finish: Callable[[str, str], int]) -> int:

@@ -1,12 +1,13 @@
 """Write and read the descriptions of imported encoders, through which tables and sweeps use them.
 
-An encoder that the user has named is described in experiments/imported. All others are described in the home, under a
-name that ends in a hash of their content, so that two different encoders never have the same name.
+An encoder that the user has named is described in experiments/imported. All others are described in the home, under the
+name of their file or model. If another encoder has this name, a hash is added, so that no name changes its meaning.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,9 +15,15 @@ from pathlib import Path
 
 import yaml
 
-from harness.config.experiment_files import folder_for_kind, read_experiment_file, unnamed_encoders_folder
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.experiment_files import (
+    experiment_file_names,
+    folder_for_kind,
+    read_experiment_file,
+    unnamed_encoders_folder,
+)
 from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.atomic_write import write_user_file
+from harness.core.atomic_write import create_json_once, write_user_file
 from harness.core.errors import ConfigError
 from harness.core.redaction import escape_controls
 from harness.specs.imported import ImportedEncoderSpec
@@ -57,26 +64,34 @@ def read_description(name: str, where: str | None = None) -> EncoderDescription:
     return EncoderDescription(spec, size, source, escape_controls(title).replace("\n", " "))
 
 
+def find_image_size(spec: ImportedEncoderSpec) -> int | None:
+    """Return the image size with which an encoder was imported; None if there is none, or if there are several."""
+    descriptions = (read_description(name) for name in experiment_file_names("imported"))
+    sizes = {described.image_size for described in descriptions if described.spec == spec}
+    return sizes.pop() if len(sizes) == 1 else None
+
+
 def check_name(name: str) -> None:
     """Raise ConfigError if a name cannot be that of a file, or a part of a cell's id."""
     if not _NAME.fullmatch(name):
         raise ConfigError(f"--as {name}: may contain only letters, digits and _ . + -")
 
 
-def check_name_is_free(name: str, spec: ImportedEncoderSpec) -> None:
+def check_name_is_free(name: str, spec: ImportedEncoderSpec, image_size: int) -> None:
     """Raise ConfigError if a name is invalid, or is that of another encoder."""
     check_name(name)
     path = folder_for_kind("imported") / f"{name}.yaml"
     if path.exists() and read_description(name).spec != spec:
         raise ConfigError(f"{path} already names another encoder; choose another name, or delete that file")
+    claim = _claim_path(name)
+    if claim.exists() and json.loads(claim.read_bytes()) != _hash_content(spec, image_size):
+        raise ConfigError(f"--as {name}: this already names another encoder in the home", "choose another name")
 
 
 def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: int, source: Mapping[str, str]) -> Path:
-    """Describe an encoder under the user's name, or else under a name that follows from its content."""
+    """Describe an encoder under the user's name, or else under the name of its file or model."""
     if name is None:
-        stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", FILE_ENDINGS.sub("", Path(source["word"]).name)).strip("_.+-")
-        content = hashlib.sha256(f"{run_key(spec)} {image_size}".encode()).hexdigest()[:8]
-        path = unnamed_encoders_folder() / f"{stem[:40] or 'encoder'}-{content}.yaml"
+        path = unnamed_encoders_folder() / f"{_claim_name(source['word'], spec, image_size)}.yaml"
     else:
         path = folder_for_kind("imported") / f"{name}.yaml"
     settings = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
@@ -88,3 +103,25 @@ def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: i
         text = f"{heading}\n{yaml.safe_dump(described, sort_keys=False)}"
         write_user_file(path, text.encode(), "work in a folder, and with a HARNESS_HOME, that you can write to")
     return path
+
+
+def _claim_name(word: str, spec: ImportedEncoderSpec, image_size: int) -> str:
+    """Return the last part of a word as a name, with a hash if another encoder was first to get this name."""
+    stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", FILE_ENDINGS.sub("", Path(word).name)).strip("_.+-")[:40] or "encoder"
+    content, claim = _hash_content(spec, image_size), _claim_path(stem)
+    named = read_description(stem) if (folder_for_kind("imported") / f"{stem}.yaml").exists() else None
+    if stem != UNTRAINED_CELL and (named is None or (named.spec, named.image_size) == (spec, image_size)):
+        claim.parent.mkdir(parents=True, exist_ok=True)
+        # several commands may import a `last.ckpt` at the same time
+        if create_json_once(claim, content) or json.loads(claim.read_bytes()) == content:
+            return stem
+    return f"{stem}-{content}"
+
+
+def _claim_path(name: str) -> Path:
+    """Return the file that says which encoder has got a name of the home."""
+    return unnamed_encoders_folder() / "names" / f"{name}.json"
+
+
+def _hash_content(spec: ImportedEncoderSpec, image_size: int) -> str:
+    return hashlib.sha256(f"{run_key(spec)} {image_size}".encode()).hexdigest()[:8]

@@ -83,9 +83,9 @@ def store_encoder(
     say: Callable[[str], None],
 ) -> str:
     """Store an encoder as a finished run, and return the name of its description, which is written last."""
-    spec, started = encoder.spec, time.time()
+    spec, size, started = encoder.spec, encoder.image_size or ASSUMED_IMAGE_SIZE, time.time()
     if name is not None:
-        check_name_is_free(name, spec)
+        check_name_is_free(name, spec, size)
     key = write_spec(runs, spec)
     if encoder.definition:
         write_durably(runs.attempt_folder(key) / spec.definition_file, lambda file: file.write(encoder.definition))
@@ -100,7 +100,6 @@ def store_encoder(
         started_unix_s=started,
     )
     runs.write(record.with_end("done", time.time()))
-    size = encoder.image_size or ASSUMED_IMAGE_SIZE
     described = write_description(name, spec, size, {**source, "word": word})
     shape = f"of width {spec.width}" if spec.has_feature_maps else f"with {spec.features} features"
     unusual = "" if (conventions := EncoderConventions.of(spec)) == TORCH_CONVENTIONS else f", {conventions}"

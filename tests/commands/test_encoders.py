@@ -17,6 +17,7 @@ from huggingface_hub import errors
 from safetensors.torch import load_file
 from torchvision.transforms.functional import normalize
 
+import harness
 from harness.cli import main
 from harness.commands import encoders
 from harness.commands.encoders import resolve_encoder
@@ -162,6 +163,26 @@ def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.Capt
     assert (new.key != old.key, new.name != old.name) == (True, True)
     assert resolve_encoder("mine", "laptop").key == old.key
     assert "model has changed since it was imported; mine means the old weights" in capsys.readouterr().err
+
+
+def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that neither new files nor `--as` change what a saved sweep means, and that the name hides no folder."""
+    write_timm_folder(Path("model"), "resnet")
+    old = resolve_encoder("model", "laptop")
+    declare(["evaluate", "model", "--name", "saved"])
+    write_timm_folder(Path("model"), "resnet", seed=1)
+    new = resolve_encoder("model", "laptop")
+    assert (old.name, new.name[:6], new.key != old.key) == ("model", "model-", True)
+    capsys.readouterr()
+    assert main(["import", "model", "--as", "model"]) == 2
+    assert "already names another encoder" in capsys.readouterr().err
+    declare(["sweep", "saved"])
+    assert [replicate.subject_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
+
+
+def test_the_key_of_an_import_brings_its_size() -> None:
+    write_timm_folder(Path("model"), "resnet")
+    assert harness.load_encoder(resolve_encoder("model", "laptop").key).image_size == 32
 
 
 def test_the_file_of_a_sweep_and_export_take_words() -> None:
