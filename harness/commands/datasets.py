@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from harness.commands.output import pluralize, print_line, print_warning
 from harness.config.profile import read_profile
+from harness.core.errors import DataError
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE
-from harness.specs.datasets import STAND_IN_SUFFIX
+from harness.specs.datasets import DATASETS, MANIFEST, STAND_IN_SUFFIX
 
 
 def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
@@ -70,8 +71,20 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site) -> Plan:
     if plan.all_pretrainings_wait_for(absent):
         raise absent[min(run.dataset for run in plan.missing if run.spec.is_pretraining)]
     prepare_command.generate_missing_datasets({*wanted, *counted}, site.data, print_line)
-    for why in absent.values():
-        print_warning(f"{why}; runs that need it are left out")
+    _warn_of_absent_datasets(absent, site)
     runnable = plan.without_datasets(absent)
     inventory.require_image_lists({(run.dataset, run.spec.training_split) for run in runnable.missing}, site.data)
     return runnable
+
+
+def _warn_of_absent_datasets(absent: Mapping[str, DataError], site: Site) -> None:
+    """Name the public datasets that were never prepared in one line; any other problem gets a line of its own."""
+    public = [name for name in absent if name in DATASETS and not DATASETS[name].is_own]
+    never = [name for name in public if not (site.data / name / MANIFEST).exists()]
+    together = never if len(never) > 1 else []
+    if together:
+        problem = f"{', '.join(together)} have not been prepared in {site.data}, so their runs are left out"
+        print_warning(f"{problem}; for each that you want, run `harness prepare NAME --source FOLDER`")
+    for name, why in absent.items():
+        if name not in together:
+            print_warning(f"{why}; runs that need it are left out")

@@ -53,16 +53,16 @@ def pretrained(home: Path, table: str, profile: str) -> None:
 
 
 def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a sweep of Table 3 without its twelve transfer datasets names each of them once and exits with 1.
+    """Check that a sweep of Table 3 without its twelve transfer datasets names them in one line and exits with 1.
 
     For each dataset that is not prepared, the table's notes name the cells that need it.
     """
     pretrained(home, "3", "cifar10")
     assert main(["run", "table3", "--profile", "cifar10"]) == 1
     told = capsys.readouterr()
-    complaints = [line for line in told.err.splitlines() if "has not been prepared" in line]
-    assert [line.split()[1] for line in complaints] == TWELVE
-    assert all(f"run `harness prepare {line.split()[1]} --source FOLDER`" in line for line in complaints)
+    (complaint,) = [line for line in told.err.splitlines() if "not been prepared" in line]
+    assert complaint.startswith(f"harness: {', '.join(TWELVE)} have not been prepared in ")
+    assert "run `harness prepare NAME --source FOLDER`" in complaint
     assert "2 of 170 runs are finished; 168 wait for data" in told.out
     assert "-- data not prepared" in told.out
     notes = (report_folder("cifar10") / "table3.notes.md").read_text()
