@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 
 from harness.commands.arguments import EncoderChoice
@@ -12,7 +11,7 @@ from harness.commands.selection import parse_table_names
 from harness.config.encoder_descriptions import read_description
 from harness.config.expand import needs_feature_maps
 from harness.config.expanded_table import ExpandedTable
-from harness.config.own_rows import OwnRows, read_own_rows, save_own_rows
+from harness.config.own_rows import OwnRows, save_own_rows
 from harness.config.sweep_file import is_plain_line
 from harness.config.table_file import read_table_file, table_ids
 from harness.core.errors import ConfigError
@@ -71,30 +70,30 @@ def _list_tables(tables: Sequence[str]) -> str:
     return f"table{'s' * (len(tables) > 1)} {', '.join(tables)}"
 
 
-def print_own_row_advice(expansions: Sequence[ExpandedTable]) -> None:
-    """Print which commands give an encoder's numbers on real data, and which give only the cheap ones."""
-    on_real_data, only_cheap = [], []
+def keep_cheapest_cells(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
+    """Return the tables without those cells of own rows that are too dear for a CPU, and tell the user of them."""
+    kept = []
     for expansion in expansions:
-        if (own := read_own_rows(expansion.table)) is None:
-            continue
-        cheap, *dearer = read_table_file(own.table)[0].own_cells.values()
-        cells = f" --cell {shlex.quote(_as_pattern(cheap))}" if dearer else ""
-        if any(replicate.evaluation.data.stand_in for replicate in expansion.replicates):
-            on_real_data.append(f"`harness run {expansion.name} --profile {PAPER_PROFILE}{cells}`")
-        elif dearer and len({replicate.evaluation.kind for replicate in expansion.replicates}) > 1:
-            only_cheap.append(f"`harness run {expansion.name} --profile {expansion.profile}{cells}`")
-    if on_real_data:
+        dear = {cell for cell, own in expansion.own_cells.items() if not own.is_cheapest}
+        if dear:
+            print_line(
+                f"{expansion.name}: no GPU here, so {len(dear)} cells that train the whole encoder are left out; "
+                "--cell '*' (CELL='*') includes them"
+            )
+        kept.append(expansion.with_cells(set(expansion.cells) - dear))
+    return kept
+
+
+def print_own_row_advice(expansions: Sequence[ExpandedTable]) -> None:
+    """Print which command gives an encoder's numbers on real data, if the profile has only stand-ins."""
+    names = [
+        expansion.name
+        for expansion in expansions
+        if expansion.own_cells and any(replicate.evaluation.data.stand_in for replicate in expansion.replicates)
+    ]
+    if names:
         print_line(
             f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
-            f"nothing about an encoder. On the real datasets that you have prepared: {', '.join(on_real_data)}"
+            "nothing about an encoder. On the real datasets that you have prepared: "
+            f"`harness run {' '.join(names)} --profile {PAPER_PROFILE}`"
         )
-    if only_cheap:
-        print_line(
-            "the cheap cells come first; the others train the whole encoder, which can take weeks on a CPU. "
-            f"Only the cheap ones: {', '.join(only_cheap)}"
-        )
-
-
-def _as_pattern(own_id: str) -> str:
-    """Return the pattern for `--cell` that matches an entry of `own_cells` for any encoder."""
-    return own_id.replace("{own}_*", "*").replace("{own}", "*")

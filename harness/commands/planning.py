@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from harness.commands.output import print_line, print_warning
 from harness.config.expand import expand_table
@@ -13,9 +14,9 @@ from harness.config.own_rows import own_table_folder, own_table_ids
 from harness.config.profile import read_profile
 from harness.config.sweep_file import sweep_folder, sweep_names
 from harness.config.table_file import table_ids
-from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds
+from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds, estimate_cost
 from harness.planning.gpu_sharing import with_gpu_sharing
-from harness.planning.machines import find_machine
+from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import Plan, make_plan, total_device_hours
 from harness.planning.progress import name_runs
 from harness.planning.site import Site
@@ -41,6 +42,15 @@ def plan_runs(
         if run.status == "unreadable":
             _warn_of_unreadable_record(run.key, site)
     return with_gpu_sharing(plan, site.gpu_share)
+
+
+def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
+    """Return a plan with the costs of its runs on another machine."""
+    if machine == plan.speeds.machine:
+        return plan
+    speeds = MachineSpeeds(machine, measured_speeds(site.runs, machine), plan.speeds.cores_a_gpu)
+    runs = tuple(replace(run, cost=estimate_cost(run.spec, plan.specs, speeds)) for run in plan.runs)
+    return with_gpu_sharing(replace(plan, runs=runs, speeds=speeds), site.gpu_share)
 
 
 def estimate_shortcut_savings(plan: Plan, expansions: Sequence[ExpandedTable], site: Site) -> dict[str, float]:
@@ -70,7 +80,7 @@ def warn_of_outdated_runs(plan: Plan) -> None:
 def print_size_differences(expansions: Sequence[ExpandedTable]) -> None:
     """Print which encoders are evaluated at another image size than that of their pretraining."""
     for expansion in expansions:
-        for sentence in describe_size_differences(expansion.replicates):
+        for sentence in describe_size_differences(expansion):
             print_line(f"{expansion.name}: {sentence}")
 
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from harness.commands.arguments import NAMES_HELP, EncoderChoice, add_cells, add_encoders, add_profile, add_seeds
 from harness.commands.datasets import ensure_datasets, table10_datasets
 from harness.commands.output import print_line, print_warning
-from harness.commands.own_rows import name_tables_with_encoders, print_own_row_advice
+from harness.commands.own_rows import keep_cheapest_cells, name_tables_with_encoders, print_own_row_advice
 from harness.commands.plan_text import print_work_ahead
-from harness.commands.planning import plan_runs, warn_of_outdated_runs
+from harness.commands.planning import plan_runs, price_on_machine, warn_of_outdated_runs
 from harness.commands.rendering import (
     check_report_folders,
     read_layouts,
@@ -22,6 +22,7 @@ from harness.commands.rendering import (
 )
 from harness.commands.results import open_store
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
+from harness.planning.gpus import find_local_machine
 from harness.planning.lost_networks import retire_lost_candidates
 from harness.planning.plan import Plan, PlannedRun
 from harness.planning.plan import read_status as standing
@@ -61,7 +62,7 @@ def run(
 
     If the user names cells, only the runs of these cells are executed. With `redo_changed`, finished runs are executed
     again if the code that computed them has changed since then. With `encoder`, only the rows of these encoders are
-    executed.
+    executed; without a GPU, only their cheapest cells, unless cells are named.
     """
     started = time.monotonic()
     site = read_site()
@@ -73,6 +74,10 @@ def run(
     chosen = filter_cells(expansions, cell)
     layouts = read_layouts(selection, expansions)
     plan = plan_runs(chosen, profile, site)
+    # the networks of a profile for CPUs are so small that the speed of a GPU would say nothing about their time
+    local = find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
+    if local and not local.memory_gb and not cell and (cheapest := keep_cheapest_cells(chosen)) != chosen:
+        chosen, plan = cheapest, plan_runs(cheapest, profile, site)
     with announce_request(site.home, Request(tuple(names), profile, seeds, tuple(cell), time.time()), print_warning):
         if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
             for run in changed:
@@ -90,9 +95,8 @@ def run(
         outcome, records, ready_s = None, {}, time.monotonic() - started
         if ready.missing:
             shown = (layouts.get(expansion.table) for expansion in chosen)
-            print_work_ahead(
-                ready, is_search=any(isinstance(layout, SweepLayout) and layout.search for layout in shown)
-            )
+            is_search = any(isinstance(layout, SweepLayout) and layout.search for layout in shown)
+            print_work_ahead(price_on_machine(ready, local, site) if local else ready, is_search)
             print_own_row_advice(chosen)
             outcome = _execute_missing(ready, site, started)
             records = _read_records(ready, site)
@@ -117,7 +121,7 @@ def run(
 
 
 def _execute_missing(plan: Plan, site: Site, command_started: float) -> DriverOutcome:
-    start = "starting Ray and" if site.ray_address in (None, "local") else "connecting to Ray and starting"
+    start = "starting Ray and" if site.is_local else "connecting to Ray and starting"
     print_line(f"{start} the workers, which can take a minute; results in {site.home}")
     from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
 

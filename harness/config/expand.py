@@ -110,6 +110,7 @@ def expand_table_file(
         profile_file.tuned_on,
         note,
         forgone=tuple(forgone),
+        row_names={name: own_cell.title for name, own_cell in own_cells.items()},
         own_cells=own_cells,
     )
 

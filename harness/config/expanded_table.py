@@ -106,7 +106,7 @@ class ExpandedTable:
         note: what the profile says about this table; usually nothing.
         stopped_trainings: the keys of trainings that a search has stopped early, with their numbers of updates.
         forgone: the runs that the cells with a shortcut would have without it.
-        row_names: of a sweep, what its table calls each cell.
+        row_names: of a sweep or of own rows, what the table calls each cell.
         own_cells: of a table with own rows, the cells of these rows; commands execute no others.
 
     """
@@ -182,26 +182,32 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     )
 
 
-def describe_size_differences(replicates: Sequence[CellReplicate]) -> list[str]:
+def describe_size_differences(expansion: ExpandedTable) -> list[str]:
     """Return a sentence for each image size of evaluations that is not that of the pretraining, or of the protocol.
 
     Segmentation, detection and depth are left out: they have no single image size, and never that of a pretraining.
     """
-    cells_by_difference: dict[str, list[str]] = {}
-    pretrained = {one.cell: one for one in replicates if not isinstance(one.subject, UntrainedEncoderSpec)}
+    names_by_difference: dict[str, list[str]] = {}
+    pretrained = {one.cell: one for one in expansion.replicates if not isinstance(one.subject, UntrainedEncoderSpec)}
+    names = {
+        cell: expansion.row_names.get(cell, cell) if one.subject.is_imported else cell
+        for cell, one in pretrained.items()
+    }
+    names |= {cell: own.label for cell, own in expansion.own_cells.items() if cell in names}
     for cell, replicate in pretrained.items():
         trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
         if trained and evaluated and trained != evaluated:
             difference = f"Pretrained at {trained} px, but evaluated at {evaluated} px"
-            cells_by_difference.setdefault(difference, []).append(cell)
+            names_by_difference.setdefault(difference, []).append(names[cell])
         if replicate.protocol_size not in (None, evaluated):
             difference = f"Evaluated at {evaluated} px, not at the protocol's {replicate.protocol_size} px"
-            cells_by_difference.setdefault(difference, []).append(cell)
-    return [
-        f"{difference}: "
-        f"{'every pretrained encoder' if len(cells) == len(pretrained) > 2 else _abbreviate_names(cells)}."
-        for difference, cells in cells_by_difference.items()
-    ]
+            names_by_difference.setdefault(difference, []).append(names[cell])
+    sentences = []
+    for difference, differing in names_by_difference.items():
+        distinct = list(dict.fromkeys(differing))
+        is_every = len(differing) == len(pretrained) and len(distinct) > 2
+        sentences.append(f"{difference}: {'every pretrained encoder' if is_every else _abbreviate_names(distinct)}.")
+    return sentences
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -24,7 +24,7 @@ from harness.core.errors import ConfigError
 
 ROWS_FILE_NAME = "rows.yaml"
 OWN_PREFIX = "own."  # stands before an encoder's name in the id of a cell, because the name may be `byol` or `simclr`
-_NAMES_LENGTH = 60  # the most characters that the names of the encoders have in the id of a table
+_NAMES_LENGTH = 40  # if the names of several encoders are longer, the id of their table only counts them
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,10 +43,25 @@ class OwnRows:
 
 @dataclass(frozen=True)
 class OwnCell:
-    """A cell of an own row: the cell of BYOL that it repeats, and the name of the encoder with which it does so."""
+    """A cell of an own row.
+
+    Attributes:
+        repeats: the id of BYOL's cell.
+        encoder, label: the name of the imported encoder, and what the user calls it.
+        column: what tells the cell from others of the same evaluation, such as `dtd`; may be empty.
+        is_cheapest: whether no other evaluation of the table is cheaper.
+
+    """
 
     repeats: str
     encoder: str
+    label: str
+    column: str
+    is_cheapest: bool
+
+    @property
+    def title(self) -> str:
+        return f"{self.label}, {self.column}" if self.column else self.label
 
 
 def own_table_folder(table: str) -> Path:
@@ -78,6 +93,8 @@ def save_own_rows(rows: OwnRows, labels: Mapping[str, str]) -> str:
     `labels` are those that the user has just given. Other encoders keep the labels that they were saved with.
     """
     names = "-and-".join(re.sub(r"[^A-Za-z0-9]+", "-", name) for name in sorted(rows.encoders))
+    if len(names) > _NAMES_LENGTH and len(rows.encoders) > 1:
+        names = f"{len(rows.encoders)}-encoders"
     stem = f"{rows.table}-with-{names[:_NAMES_LENGTH].strip('-')}"
     for table in itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2))):
         saved = read_own_rows(table)
@@ -94,14 +111,14 @@ def save_own_rows(rows: OwnRows, labels: Mapping[str, str]) -> str:
 def list_own_cells(rows: OwnRows, table: TableFile, cell_ids: Sequence[str]) -> dict[str, OwnCell]:
     """Return the cells of the own rows by their ids, in the order of the table's `own_cells`, the cheapest first."""
     own_cells: dict[str, OwnCell] = {}
-    for pattern, own_id in table.own_cells.items():
-        for encoder in rows.encoders:
+    for rank, (pattern, own_id) in enumerate(table.own_cells.items()):
+        for encoder, label in rows.encoders.items():
             for repeated, rest in _match_cells(pattern, cell_ids):
                 name = own_id.replace("*", rest).replace("{own}", OWN_PREFIX + encoder)
                 if name in own_cells:
                     problem = f"the encoders {own_cells[name].encoder} and {encoder} would both have the cell {name}"
                     raise ConfigError(problem, "give one of them another name with `harness import --as`")
-                own_cells[name] = OwnCell(repeated, encoder)
+                own_cells[name] = OwnCell(repeated, encoder, label, rest, is_cheapest=rank == 0)
     return own_cells
 
 

@@ -48,7 +48,7 @@ def list_checks(plan: Future[Plan], machine: str, counted: Collection[str], site
 def _node_checks(settings: NodeCheckSettings, plan: Future[Plan], site: Site) -> list[Check]:
     """Return the checks of every node of the Ray cluster; if no cluster is set, return the checks of this machine."""
     remedy = "check the cluster with `ray status`"
-    if site.ray_address in (None, "local"):
+    if site.is_local:
         folders = {"HARNESS_HOME": site.home, "HARNESS_DATA": site.data}
         storage = [
             Check(name, partial(check_local_folder, name, folder), STORAGE_REMEDY) for name, folder in folders.items()

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
 from dataclasses import dataclass
 
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.core.errors import first_line
 from harness.core.gpu_driver import read_driver_version, suggest_gpu_remedy
+from harness.planning.gpus import query_nvidia_smi
 
 MIN_FREE_FRACTION = 0.8  # if less than this fraction of a GPU's memory is free, another process is using the GPU
-NVIDIA_SMI_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,7 +55,8 @@ def probe_gpus() -> GpuReport:
         return GpuReport(driver=driver, build=build, problem=first_line(error))
     nccl = ".".join(map(str, torch.cuda.nccl.version())) if torch.distributed.is_nccl_available() else None
     kernels = find_compile_error(torch.device("cuda", 0)) if gpus else None
-    return GpuReport(driver=driver, build=build, gpus=gpus, nccl=nccl, modes=_compute_modes(), kernels=kernels)
+    modes = tuple(sorted(set(query_nvidia_smi("compute_mode") or ())))
+    return GpuReport(driver=driver, build=build, gpus=gpus, nccl=nccl, modes=modes, kernels=kernels)
 
 
 def check_gpus(machine: str, report: GpuReport) -> CheckResult:
@@ -111,15 +111,3 @@ def _probe_gpu(number: int) -> WorkingGpu:
     if torch.ones(2, device=f"cuda:{number}").sum().item() != 2:
         raise RuntimeError(f"GPU {number} computed 1 + 1 incorrectly")
     return WorkingGpu(name=torch.cuda.get_device_name(number), memory_bytes=memory, free_bytes=free)
-
-
-def _compute_modes() -> tuple[str, ...]:
-    """Return the compute modes of the GPUs; empty if nvidia-smi is not installed."""
-    command = ["nvidia-smi", "--query-gpu=compute_mode", "--format=csv,noheader"]
-    try:
-        printed = subprocess.run(
-            command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True
-        ).stdout
-    except (OSError, subprocess.SubprocessError):
-        return ()
-    return tuple(sorted({line.strip() for line in printed.splitlines() if line.strip()}))

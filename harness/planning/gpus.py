@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import math
+import os
+import subprocess
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from harness.planning.machines import read_machines
+from harness.planning.machines import Machine, read_machines
 
 # GPU_MEMORY_KEY and NO_BFLOAT16_KEY are names of two facts that are added to the resources that Ray reports for a node:
 # the memory of the node's smallest GPU, and the number of its GPUs without bfloat16, if not 0.
 GPU_MEMORY_KEY = "gpu_memory_gb"
 NO_BFLOAT16_KEY = "gpus_without_bfloat16"
+NVIDIA_SMI_TIMEOUT_S = 5.0
 DEFAULT_GPUS_PER_NODE = 8  # the assumed number of GPUs per node if a plan is made without a cluster
 
 
@@ -57,6 +60,30 @@ def list_local_gpus() -> list[tuple[str, int, bool]]:
     return [
         (gpu.name, gpu.total_memory, supports_bfloat16(device)) for gpu, device in zip(properties, devices, strict=True)
     ]
+
+
+def find_local_machine() -> Machine | None:
+    """Return the type of this machine's first GPU, or its CPU if it has no GPU; None for a GPU of an unknown type.
+
+    It asks nvidia-smi, because a command that only schedules runs does not import torch.
+    """
+    gpus = [] if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") else query_nvidia_smi("name")
+    if gpus is None:
+        return None
+    device = gpus[0] if gpus else "cpu"
+    return next((machine for machine in read_machines().values() if device in machine.reported), None)
+
+
+def query_nvidia_smi(field: str) -> list[str] | None:
+    """Return a property of each GPU; empty without a working nvidia-smi, and None if it does not answer in time."""
+    command = ["nvidia-smi", f"--query-gpu={field}", "--format=csv,noheader"]
+    try:
+        answer = subprocess.run(command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True)
+    except subprocess.TimeoutExpired:
+        return None
+    except (OSError, subprocess.CalledProcessError):
+        return []
+    return [line.strip() for line in answer.stdout.splitlines() if line.strip()]
 
 
 def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:

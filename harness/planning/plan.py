@@ -29,7 +29,7 @@ class PlannedRun:
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
     other_code: True for a finished run if the code that computed any part of it has changed since.
-    row_name: if the first cell belongs to a sweep, what its table calls it, such as `τ base 0.9`.
+    row_name: if the first cell belongs to a sweep or an own row, what its table calls it, such as `τ base 0.9`.
     """
 
     key: str

@@ -49,6 +49,11 @@ class Site:
         return RunsFolder(self.home / "runs", self.data)
 
     @property
+    def is_local(self) -> bool:
+        """Return whether runs are executed on this machine, and not by an existing Ray cluster."""
+        return self.ray_address in (None, "local")
+
+    @property
     def rehearsal(self) -> Site:
         """Return the settings for rehearsals: the same cluster and data, but another HARNESS_HOME."""
         home = self.home / REHEARSAL_FOLDER

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import subprocess
 from collections.abc import Callable
@@ -54,6 +55,14 @@ def finish(write: Callable[..., Record]) -> Finish:
         return replicate.evaluation_key
 
     return record
+
+
+def install_nvidia_smi(folder: Path, monkeypatch: pytest.MonkeyPatch, gpu: str) -> None:
+    """Make this machine seem to have a GPU."""
+    (folder / "nvidia-smi").write_text(f"#!/bin/sh\necho '{gpu}'\n")
+    (folder / "nvidia-smi").chmod(0o755)
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
 
 
 def _add_row(table: str, *choices: EncoderChoice) -> str:
@@ -117,24 +126,33 @@ def test_the_row_stands_beside_the_papers_in_files_of_its_own(
 
 
 def test_with_one_dataset_its_cells_run_cheapest_first(
-    finish: Finish, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+    finish: Finish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Check the way of a user who has only Caltech-101 to a number beside the paper's 94.2."""
+    """Check the way from only Caltech-101 to a number beside the paper's 94.2, at the price of this machine."""
     find, executed = inventory.find_missing_datasets, list[str]()
     monkeypatch.setattr(inventory, "find_missing_datasets", lambda names, at: find({*names} - {"caltech101"}, at))
     monkeypatch.setattr(inventory, "require_image_lists", lambda *_: None)
 
     def execute(plan: Plan, _site: Site, _started: float) -> None:
         executed.extend(dict.fromkeys(planned.cells[0].partition(":")[2] for planned in plan.missing))
-        finish("3-with-mine", "imagenet", executed[0], {"transfer.mean_per_class": 91.2})
+        if len(executed) == 2:
+            finish("3-with-mine", "imagenet", executed[0], {"transfer.mean_per_class": 91.2})
         raise KeyboardInterrupt
 
     monkeypatch.setattr(run, "_execute_missing", execute)
-    main(["run", "3", "--encoder", "mine", "--profile", "imagenet"])
+    install_nvidia_smi(tmp_path, monkeypatch, "NVIDIA H100 80GB HBM3")
+    command = ["run", "3", "--encoder", "mine", "--profile", "imagenet"]
+    main(command)
     assert executed == ["linear_own.mine_caltech101", "finetune_own.mine_caltech101"]
-    advised = capfd.readouterr().out.rpartition("Only the cheap ones: `harness ")[2].partition("`")[0]
-    assert main(shlex.split(advised)) == 1
+    assert " on one H100 (assumed speed)" in capfd.readouterr().out
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    assert main(command) == 1
     said = capfd.readouterr().out
+    assert len(executed) == 2, "a CPU has begun to fine-tune"
+    assert "no GPU here, so 12 cells" in said
+    main([*command, "--cell", "*"])
+    assert executed[2:] == ["finetune_own.mine_caltech101"]
+    assert " on one CPU core (assumed speed)" in capfd.readouterr().out
     assert "Linear evaluation, mine: Caltech-101 91.2 (BYOL in the paper: 94.2)" in said
     assert "harness prepare food101" in said
     assert "harness prepare imagenet" not in said
@@ -150,7 +168,7 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     assert main(["plan", "3", "--encoder", "mine"]) == 0
     advice = capfd.readouterr().out.splitlines()[-1]
     assert "generated stand-ins" in advice
-    assert advice.endswith("`harness run table3-with-mine --profile imagenet --cell 'linear_*'`")
+    assert advice.endswith("`harness run table3-with-mine --profile imagenet`")
 
 
 def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -159,9 +177,9 @@ def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: p
     assert main(["status", "5b", "4b", "1a", "--encoder", "flat", "--encoder", "mine", "--json"]) == 0
     said, warned = capfd.readouterr()
     assert [line["run"] for line in json.loads(said)] == [
-        "depth table4b-with-mine:own.mine seed 0",
-        "linear table1a-with-flat-and-mine:own.flat seed 0",
-        "linear table1a-with-flat-and-mine:own.mine seed 0",
+        "depth table4b-with-mine (mine) seed 0",
+        "linear table1a-with-flat-and-mine (flat) seed 0",
+        "linear table1a-with-flat-and-mine (mine) seed 0",
     ]
     ablation, dense = warned.splitlines()
     assert "adds no row to table 5b" in ablation
@@ -184,6 +202,23 @@ def test_a_table_keeps_its_id_and_labels_and_shares_them_with_no_other() -> None
     assert save_own_rows(replace(first, encoders={"c": "c", "a.b": "a.b"}), {}) == table
     assert save_own_rows(replace(first, encoders={"a_b": "a_b", "c": "c"}), {}) != table
     assert read_own_rows(table) == replace(first, encoders={"a.b": "a.b", "c": "Third"})
+
+
+def test_many_encoders_give_a_short_id() -> None:
+    names = ["dinov2-small", "resnet18.tv_in1k", "resnet50.tv_in1k", "resnet50.a1_in1k"]
+    tables = [OwnRows(table="3", encoders={name: name for name in some}) for some in (names[:2], names[:3], names[1:])]
+    ids = ["3-with-dinov2-small-and-resnet18-tv-in1k", "3-with-3-encoders", "3-with-3-encoders-2"]
+    assert [save_own_rows(rows, {}) for rows in tables * 2] == ids * 2
+
+
+def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat", "--image-size", "48"]) == 0
+    options = ["3", "--encoder", "flat", "--label", "My net", "--cell", "linear_*", "--profile", "imagenet"]
+    assert main(["plan", *options]) == 0
+    assert "not at the protocol's 224 px: My net.\n" in capfd.readouterr().out
+    assert main(["status", *options, "--json"]) == 0
+    runs = [line["run"] for line in json.loads(capfd.readouterr().out)]
+    assert "logistic table3-with-flat (My net, dtd) seed 0" in runs
 
 
 def test_gc_and_export_results_know_the_runs_of_own_rows(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:

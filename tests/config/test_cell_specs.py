@@ -113,11 +113,11 @@ def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str, valu
     describe_import("theirs", 160)
     write_sweep(encoders=["theirs"], evaluate=evaluation, values=values)
     assert evaluated_sizes(profile) == [160]
-    said = describe_size_differences(expand_table("mine", profile).replicates)
+    said = describe_size_differences(expand_table("mine", profile))
     assert said == ["Evaluated at 160 px, not at the protocol's 224 px: theirs."]
     write_sweep(encoders=["theirs"], evaluate=evaluation, values=values, set={"evaluate.data.image_size": 224})
     assert evaluated_sizes(profile) == [224]
-    said = describe_size_differences(expand_table("mine", profile).replicates)
+    said = describe_size_differences(expand_table("mine", profile))
     assert said == ["Pretrained at 160 px, but evaluated at 224 px: theirs."]
 
 

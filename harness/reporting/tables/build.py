@@ -48,7 +48,8 @@ def build_table(
     profile = expansion.profile if expansion else profile
     protocol_values = protocol_numbers(layout.table, profile, prepared)
     layout = layout.with_sorted_rows(partial(_complete_means, collected))
-    layout = replace(layout, notes=(*describe_size_differences(replicates), *layout.notes))
+    if expansion:
+        layout = replace(layout, notes=(*describe_size_differences(expansion), *layout.notes))
     if expansion and expansion.note:
         layout = replace(layout, notes=(expansion.note, *layout.notes))
     conditions: dict[str, tuple[object, ...]] = {}
