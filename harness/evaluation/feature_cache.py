@@ -68,9 +68,11 @@ class LabelledFeatures:
 
 @dataclass(frozen=True, kw_only=True)
 class Extraction:
-    """How features are computed, and who watches; only `crop` and `precision` affect them.
+    """How features are computed, and who watches; only `crop`, `precision` and `code` affect them.
 
     Attributes:
+        code: The digest of the code. Features of other code are computed again, because the record of a run names
+            only the code of the run itself.
         stopping: Returns whether to save the features so far and raise Stopped; it is asked after every batch.
         compile_options: None if the encoder is never compiled.
 
@@ -78,6 +80,7 @@ class Extraction:
 
     crop: Crop = "largest"
     precision: Precision = "float32"
+    code: str = ""
     meter: WorkMeter = field(default_factory=WorkMeter)
     stopping: Callable[[], bool] | None = None
     compile_options: CompileOptions | None = None
@@ -114,8 +117,7 @@ class FeatureCache:
     def expect(self, splits: Sequence[str]) -> int:
         """Tell the meter which splits will be needed, and return their number of images; no image is read."""
         sizes = {split: len(self.dataset.positions(split)) for split in splits}
-        found = sum(size for split, size in sizes.items() if self._folder and self._path(split).exists())
-        self.meter.expect("images", sum(sizes.values()), found)
+        self.meter.expect("images", sum(sizes.values()), sum(sizes[split] for split in filter(self._is_stored, sizes)))
         return sum(sizes.values())
 
     def prepare(self, split: str) -> None:
@@ -136,6 +138,15 @@ class FeatureCache:
         """Return the features of a split in every process, and forget them, so that the caller may overwrite them."""
         self._load_or_compute(split)
         return self._sum_over_ranks(self._loaded.pop(split) if split in self._loaded else self._zeros(split))
+
+    def _is_stored(self, split: str) -> bool:
+        """Return whether this code has stored the features of a split, from the file's header alone."""
+        with suppress(SafetensorError, OSError), safe_open(self._path(split), "pt") as file:
+            return self._folder is not None and self._is_current(file.metadata() or {})
+        return False
+
+    def _is_current(self, metadata: dict[str, str]) -> bool:
+        return metadata.get("code", self._extraction.code) == self._extraction.code
 
     def _load_or_compute(self, split: str) -> None:
         if broadcast_from_rank0(lambda: split in self._loaded or self._load(split)):
@@ -237,7 +248,7 @@ class FeatureCache:
         return (self._folder or Path()) / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
 
     def _read_file(self, path: Path, split: str) -> dict[str, Tensor] | None:
-        """Read the tensors of a split or of a part of it; return None if the file is missing or damaged.
+        """Read the tensors of a split or of a part of it; return None if the file is missing, outdated or damaged.
 
         If the file is damaged, `note` is called with a message.
         """
@@ -246,6 +257,8 @@ class FeatureCache:
                 # copy the tensors, because they would become invalid if another process shortened the file
                 tensors = {name: file.get_tensor(name).clone() for name in list(file.keys())}
                 metadata = file.metadata() or {}
+            if not self._is_current(metadata):
+                return None
             if metadata.get("facts") == self._facts(split) and metadata.get("sha256") == tensors_sha256(tensors):
                 return tensors
             problem = "its content is not as expected"
@@ -258,7 +271,7 @@ class FeatureCache:
 
     def _write(self, path: Path, split: str, tensors: dict[str, Tensor]) -> None:
         on_host = {name: tensor.cpu() for name, tensor in tensors.items()}
-        metadata = {"facts": self._facts(split), "sha256": tensors_sha256(on_host)}
+        metadata = {"facts": self._facts(split), "code": self._extraction.code, "sha256": tensors_sha256(on_host)}
         write_durably(path, lambda file: file.write(save(on_host, metadata)))
 
 

@@ -47,6 +47,7 @@ from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.segmentation import SegmentationSpec
+from harness.tracking.code_digest import code_digest
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
@@ -116,6 +117,7 @@ def _open_features(run: ActiveRun, spec: KnnSpec | LogisticSpec, crop: Crop, pre
     extraction = Extraction(
         crop=crop,
         precision=precision,
+        code=code_digest(),
         meter=observer.meter,
         stopping=observer.stopping,
         compile_options=run.compile_options,

@@ -105,6 +105,19 @@ def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder
     assert written[0] == written[1]
 
 
+def test_features_of_other_code_are_computed_again(
+    runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a run that is repeated after a change of the code owes nothing to the code before."""
+    spec = logistic(count=2)
+    runs.write(replace(ended(runs, place, spec), state="retired"))
+    files = list((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir())
+    before = [file.read_bytes() for file in files]
+    monkeypatch.setattr("harness.execution.evaluate.code_digest", lambda: "mended")
+    assert ended(runs, place, spec).notes == ()
+    assert [b"mended" in content for content in (*before, *map(Path.read_bytes, files))] == [False] * 3 + [True] * 3
+
+
 def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext) -> None:
     """Check that damaged cached features are computed again, with the same result and a note in the run's record."""
     first = ended(runs, place, logistic())
