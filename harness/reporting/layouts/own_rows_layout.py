@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, fields, replace
 
 from harness.config.own_rows import OwnCell, OwnRows
+from harness.core.wording import join_words
 from harness.reporting.layouts.table_layout import Row, TableLayout, cells_by_group
 
 
@@ -26,10 +27,15 @@ class OwnRowsLayout(TableLayout):
 
     @property
     def title(self) -> str:
-        return f"Table {self.paper_table} with {' and '.join(self.own_labels)}"
+        return f"Table {self.paper_table} with {join_words(self.own_labels)}"
 
     def is_version_of(self, tables: Collection[str]) -> bool:
         return self.paper_table in tables
+
+    def name_encoders(self, cells: Collection[str]) -> list[str]:
+        """Name each own encoder once, although it may have several rows."""
+        others = [cell for cell in cells if cell not in self.own_cells]
+        return [*super().name_encoders(others), *(self.own_labels if len(others) < len(cells) else ())]
 
     def quoting_all_but(self, cells: Collection[str]) -> OwnRowsLayout:
         """Return the layout in which the paper's rows show only the paper's numbers, except in these cells."""
@@ -53,7 +59,7 @@ def add_own_rows(layout: TableLayout, table: str, own: OwnRows, own_cells: Mappi
     )
     settings = {field.name: getattr(layout, field.name) for field in fields(layout)} | {
         "table": table,
-        "caption": f"{layout.caption.removesuffix('.')}, and the same evaluation of {' and '.join(labels.values())}",
+        "caption": f"{layout.caption.removesuffix('.')}, and the same evaluation of {join_words(labels.values())}",
         "rows": tuple(rows),
         "notes": (*notes, *layout.notes),
     }

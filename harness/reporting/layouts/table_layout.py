@@ -197,6 +197,10 @@ class TableLayout:
             short_names += [self.row_name(row)] if given_cells == all_cells else [names[cell] for cell in given_cells]
         return short_names
 
+    def name_encoders(self, cells: Collection[str]) -> list[str]:
+        """Return readable names for the encoders of the given cells."""
+        return self.short_names(cells)
+
     def row_name(self, row: Row) -> str:
         """Return a readable name for a row, such as `BYOL` or `no predictor, target network, β 1`.
 

@@ -79,7 +79,7 @@ def _label_lines(table: Table) -> Iterator[str]:
     if any(replacements_without_column(table, cell) for cell in table.cells):
         yield f"{REPLACED_MARK} other settings than published."
     if table.layout.has_paper:  # the caption of a sweep says that its encoders are imported
-        names = table.layout.short_names(table.imported_cells)
+        names = table.layout.name_encoders(table.imported_cells)
         yield from (f"{name}: an imported encoder, not trained here." for name in names)
 
 

@@ -84,7 +84,7 @@ def _data_and_settings_notes(table: Table) -> Iterator[str]:
     ):
         yield f"{REPLACED_MARK} this profile uses other settings than the paper: {replaced}."
     yield from equal_cell_notes(table, table.cells)
-    names = table.layout.short_names(table.imported_cells)
+    names = table.layout.name_encoders(table.imported_cells)
     yield from (f"{name} is an imported encoder, not trained by this harness." for name in names)
 
 
