@@ -9,7 +9,7 @@ from functools import partial
 from harness.commands import report
 from harness.commands.arguments import EncoderChoice
 from harness.commands.output import print_line
-from harness.commands.rendering import ReportDestination, build_tables, compare_tables
+from harness.commands.rendering import ReportDestination, build_tables, compare_tables, without_unmeasured_cells
 from harness.commands.selection import TableSelection
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import UserError
@@ -58,13 +58,16 @@ def render_paper(
     two_columns: bool,
 ) -> None:
     """Write the sources of the report, and compile them if LaTeX is installed."""
-    runs = summarise_runs(expansions, results)
+    own_tables = [expansion.name for expansion in expansions if expansion.own_cells]
+    shown = [without_unmeasured_cells(one, results) if one.own_cells else one for one in expansions]
+    runs = summarise_runs(shown, results)
     if not runs.finished:
         raise UserError(
             f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
             f"make a table first, such as `harness run 5b --profile {profile}`",
         )
-    folder = destination.folder / ("paper-two-columns" if two_columns else "paper")
+    encoders = f"-with-{own_tables[0].partition('-with-')[2]}" if own_tables else ""  # spares the papers' report
+    folder = destination.folder / f"paper{encoders}{'-two-columns' if two_columns else ''}"
     check_tables_writable(folder)
     claims = read_claims()
     tables = compare_tables(build_tables(layouts, expansions, profile, results, prepared), claims, destination.origin)
@@ -74,7 +77,7 @@ def render_paper(
     content = Paper(
         profile=profile,
         tables=selected,
-        expansions=expansions,
+        expansions=shown,
         runs=runs,
         figures=[*drawn, *print_sweep_figures(selected)],
         missing_figures=[name for name in selection.figures if all(figure.figure != name for figure in drawn)],

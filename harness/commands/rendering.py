@@ -179,7 +179,7 @@ def render_report(
         if not tables[table].layout.has_paper:
             written += write_sweep_figure_and_page(tables[table], expanded[table], results, progress, folder)
         elif isinstance(tables[table].layout, OwnRowsLayout):
-            shown = _without_unmeasured_cells(expanded[table], results)
+            shown = without_unmeasured_cells(expanded[table], results)
             written.append(_write_page(folder, (tables[table],), [shown], (), results, progress, ()))
         if commands := dict.fromkeys(one for number in tables[table].numbers.values() for one in number.commands):
             print_line(f"to prepare the missing data, run {', '.join(commands)}")
@@ -215,14 +215,14 @@ def build_tables(
         expansion = expanded.get(table)
         scored = add_rung_scores(layout, expansion, results) if expansion else layout
         if expansion and isinstance(layout, OwnRowsLayout):
-            expansion = _without_unmeasured_cells(expansion, results)
+            expansion = without_unmeasured_cells(expansion, results)
             scored = layout.quoting_all_but(expansion.cells)
         collected = collect_results(expansion, results) if expansion else {}
         tables[table] = build_table(scored, expansion, collected, profile, prepared)
     return tables
 
 
-def _without_unmeasured_cells(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+def without_unmeasured_cells(expansion: ExpandedTable, results: Results) -> ExpandedTable:
     """Return a table with own rows without those cells of the paper for which we have no result; none is awaited."""
     collected = collect_results(expansion, results)
     measured = {cell for cell, seeds in collected.items() if any(seed.state in FINISHED_STATES for seed in seeds)}

@@ -15,7 +15,7 @@ import pytest
 
 import harness
 from harness.cli import main, parse_arguments
-from harness.commands import encoders, planning, run
+from harness.commands import encoders, paper, planning, run
 from harness.commands.arguments import EncoderChoice
 from harness.commands.own_rows import name_tables_with_encoders
 from harness.commands.rendering import read_layouts, report_folder
@@ -155,9 +155,21 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     assert " on one CPU core (assumed speed)" in capfd.readouterr().out
     assert "Linear evaluation, mine: Caltech-101 91.2 (BYOL in the paper: 94.2)" in said
     assert "harness prepare food101" in said
+    assert said.count("an imported encoder") == 1
     assert "harness prepare imagenet" not in said
     rows = [line.split("|")[2].strip() for line in said.splitlines() if line.startswith("| ")]
     assert [number for number, method in enumerate(rows[2:]) if method == "mine"] == [4, 10]
+
+
+def test_the_report_with_own_rows_spares_that_of_the_paper(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the folder, and that BYOL's runs, which nobody has asked for, do not count as missing."""
+    monkeypatch.setattr(paper, "find_missing_program", lambda: "pdflatex")
+    finish(_add_row("1a"), "imagenet", "own.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
+    assert main(["paper", "1a", "--encoder", "mine", "--profile", "imagenet"]) == 0
+    (source,) = report_folder("imagenet").rglob("paper.tex")
+    assert source.parent.name == "paper-with-mine"
+    needed = len(expand_table("1a-with-mine", "imagenet", cell="own.mine").runs())
+    assert f"Of {needed} run" in source.read_text(encoding="utf-8")
 
 
 def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.CaptureFixture[str]) -> None:
