@@ -175,7 +175,7 @@ def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
     teacher, student = vit(0), vit(1)
     path = saved(tmp_path / "checkpoint.pth", dino(teacher, student))
     said = check(path, teacher)
-    assert said.startswith("vit with 128 features for 32 px")
+    assert "checkpoint.pth: vit with 128 features for 32 px" in said
     assert "took the encoder teacher.backbone; --part chooses another: student.module.backbone" in said
     assert "assumed --architecture num_heads=2,global_pool=token" in said
     check(path, student, part="student")
