@@ -16,8 +16,10 @@ import timm
 import torch
 from PIL import Image, ImageOps
 from rich.progress import track
+from safetensors.numpy import load_file
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import accuracy_score, balanced_accuracy_score
+from sklearn.metrics.pairwise import cosine_similarity
 from sklearn.neighbors import KNeighborsClassifier
 from torch import Tensor
 
@@ -27,6 +29,7 @@ from harness.specs.datasets import DATASETS
 STRENGTHS = np.logspace(5, -6, 45)
 NEIGHBOURS, TEMPERATURE = (20, 200), 0.07
 BATCH = 4
+COMPARED_EVERY = 100  # `--ours` passes every hundredth image through the library's model
 
 
 def read_image(content: bytes, thumbnail: str | None) -> Image.Image:
@@ -88,11 +91,22 @@ def format_scores(labels: np.ndarray, predicted: np.ndarray) -> str:
     return f"mean per class {100 * per_class:.2f}, top-1 {100 * top1:.2f}"
 
 
+def read_our_features(folder: Path) -> tuple[np.ndarray, np.ndarray, dict[str, np.ndarray]]:
+    """Return the features that `transfer_linear` has stored in a folder, their labels, and the rows of each split."""
+    files = {split: load_file(next(folder.glob(f"caltech101-{split}-*"))) for split in ("train", "valid", "test")}
+    ends = np.cumsum([len(file["labels"]) for file in files.values()])
+    splits = dict(zip(files, np.split(np.arange(ends[-1]), ends[:-1]), strict=True))
+    features, labels = (np.concatenate([file[name] for file in files.values()]) for name in ("values", "labels"))
+    return features.astype(np.float64), labels, splits
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("model", help="a name at huggingface.co, such as timm/resnet50.tv_in1k")
     parser.add_argument("source", type=Path, help="the folder that contains 101_ObjectCategories")
-    parser.add_argument("--features", type=Path, required=True, help="a .npy file that keeps the features")
+    source = parser.add_mutually_exclusive_group(required=True)
+    source.add_argument("--features", type=Path, help="a .npy file that keeps the features")
+    source.add_argument("--ours", type=Path, help="check and use the harness's features, runs/KEY/features in its home")
     crops = "the library's own crop (224 of 256 pixels), or the paper's (the largest central square)"
     parser.add_argument("--crop", choices=("library", "paper"), default="library", help=crops)
     parser.add_argument("--size", type=int, default=224, help="the height and width of the model's images")
@@ -100,16 +114,27 @@ def main() -> None:
     options = parser.parse_args()
 
     dataset = caltech101.read(options.source, DATASETS["caltech101"])
-    if not options.features.exists():
+
+    def compute_features(numbers: range) -> np.ndarray:
         embed, parts = load_model(options.model, options.crop, options.size), []
-        for start in track(range(0, len(dataset.names), BATCH), options.model):
-            numbers = range(start, min(start + BATCH, len(dataset.names)))
+        for start in track(range(0, len(numbers), BATCH), options.model):
+            images = [read_image(dataset.image(n), options.thumbnail) for n in numbers[start : start + BATCH]]
             with torch.inference_mode():
-                parts.append(embed([read_image(dataset.image(n), options.thumbnail) for n in numbers]).clone())
-        np.save(options.features, torch.cat(parts).numpy())
-    features, splits = np.load(options.features).astype(np.float64), dict(dataset.splits)
-    print(f"{options.model}, {options.crop} crop, logistic: {score_logistic(features, dataset.labels, splits)}")
-    print(f"{options.model}, {options.crop} crop, kNN: {score_knn(features, dataset.labels, splits)}")
+                parts.append(embed(images).clone())
+        return torch.cat(parts).numpy()
+
+    if options.ours:
+        features, labels, splits = read_our_features(options.ours)
+        # the harness stores its rows in another order, so each image is compared with the most similar row
+        cosines = cosine_similarity(compute_features(range(0, len(dataset.names), COMPARED_EVERY)), features).max(1)
+        print(f"{options.model}, {options.crop} crop, median cosine with our features: {np.median(cosines):.4f}")
+    else:
+        if not options.features.exists():
+            np.save(options.features, compute_features(range(len(dataset.names))))
+        features, labels, splits = np.load(options.features).astype(np.float64), dataset.labels, dict(dataset.splits)
+    title = f"{options.model}, our features" if options.ours else f"{options.model}, {options.crop} crop"
+    print(f"{title}, logistic: {score_logistic(features, labels, splits)}")
+    print(f"{title}, kNN: {score_knn(features, labels, splits)}")
 
 
 if __name__ == "__main__":
