@@ -17,6 +17,7 @@ from torch.nn import functional as F
 from harness.methods.base import Method, Outputs
 from harness.methods.byol import build_target, cosine_tau, l2_normalize, regression_loss
 from harness.methods.optimal_predictor import least_squares_prediction
+from harness.models.encoder import Encoder
 from harness.models.heads import EncoderWithProjector, build_predictor
 from harness.specs.pretraining import PretrainSpec
 
@@ -37,10 +38,10 @@ class Ablation(Method):
 
     views = 2
 
-    def __init__(self, spec: PretrainSpec) -> None:
+    def __init__(self, spec: PretrainSpec, encoder: Encoder) -> None:
         super().__init__()
         self.objective = spec.objective
-        self.online = EncoderWithProjector(spec.model)
+        self.online = EncoderWithProjector(spec.model, encoder)
         self.predictor = None if spec.model.predictor is None else build_predictor(spec.model)
         self.target = build_target(self.online, spec.model) if spec.objective.target in ("ema", "constant") else None
 

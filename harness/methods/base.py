@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from harness.models.resnet import ResNet
+from harness.models.encoder import Encoder
 
 # tensors with one row for each image, from which metrics are computed; they do not affect the training
 Outputs = dict[str, Tensor]
@@ -66,9 +66,9 @@ class Method(nn.Module):
         return -math.inf, math.inf
 
     @property
-    def encoder(self) -> ResNet:
-        """The encoder that is evaluated after the training, which is the first one that the method has created."""
-        return next(module for module in self.modules() if isinstance(module, ResNet))
+    def encoder(self) -> Encoder:
+        """The encoder that is evaluated after the training, which is the first one that the method holds."""
+        return next(module for module in self.modules() if isinstance(module, Encoder))
 
     def run_network(self, network: nn.Module, *views: Tensor) -> list[Any]:
         """Return the network's output for each view, in the views' dtype; an output is a tensor or a tuple of them."""

@@ -14,7 +14,8 @@ import torch
 from torch import Tensor, nn
 
 from harness.methods.base import Method, Outputs
-from harness.models.heads import EncoderWithProjector, build_predictor
+from harness.models.encoder import Encoder
+from harness.models.heads import EncoderWithProjector, build_predictor, build_resnet
 from harness.specs.pretraining import ModelSpec, PretrainSpec
 
 # as in the released code, a shorter vector is divided by a constant instead of its length, so that 0 stays 0
@@ -26,10 +27,10 @@ class BYOL(Method):
 
     views = 2
 
-    def __init__(self, spec: PretrainSpec) -> None:
+    def __init__(self, spec: PretrainSpec, encoder: Encoder) -> None:
         super().__init__()
         assert spec.objective.tau_base is not None, "BYOL's target is a moving average"
-        self.online = EncoderWithProjector(spec.model)  # encoder f and projector g, with the weights theta
+        self.online = EncoderWithProjector(spec.model, encoder)  # encoder f and projector g, with the weights theta
         self.predictor = build_predictor(spec.model)  # q
         self.target = build_target(self.online, spec.model)  # f and g again, with the weights xi
         self.tau_base = spec.objective.tau_base
@@ -76,7 +77,7 @@ def cosine_tau(step: int, total: int, tau_base: float) -> float:
 
 def build_target(online: EncoderWithProjector, model: ModelSpec) -> TargetNetwork:
     """Build the target network, with the weights of the online network or with random ones of its own."""
-    return TargetNetwork(online if model.target_start == "copy" else EncoderWithProjector(model))
+    return TargetNetwork(online if model.target_start == "copy" else EncoderWithProjector(model, build_resnet(model)))
 
 
 class TargetNetwork(nn.Module):

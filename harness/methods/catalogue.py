@@ -11,23 +11,30 @@ from harness.methods.own_method import OwnMethod
 from harness.methods.raft import RAFT
 from harness.methods.simclr import SimCLR
 from harness.methods.supervised import Supervised
-from harness.models.heads import build_classifier
+from harness.models.encoder import Encoder
+from harness.models.heads import build_classifier, build_resnet
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 
 
-def build_method(spec: PretrainSpec, classes: int, method_file: Path | None = None) -> Method:
-    """Create a method with initial weights from torch's random numbers; only an own method needs `method_file`."""
+def build_method(
+    spec: PretrainSpec, classes: int, method_file: Path | None = None, encoder: Encoder | None = None
+) -> Method:
+    """Create a method with initial weights from torch's random numbers; only an own method needs `method_file`.
+
+    Without `encoder`, the method gets the ResNet that the spec names, whose weights are drawn before all others.
+    """
+    encoder = build_resnet(spec.model) if encoder is None else encoder
     objective = spec.objective
     if objective.name == "supervised":
-        return Supervised(build_classifier(spec.model, classes), classes, objective.label_smoothing)
+        return Supervised(build_classifier(spec.model, encoder, classes), classes, objective.label_smoothing)
     if objective.name == "own":
         assert method_file is not None, "an own method is read from its file"
-        return OwnMethod(spec, method_file)
+        return OwnMethod(spec, encoder, method_file)
     if objective.name == "align":
-        return RAFT(spec)
+        return RAFT(spec, encoder)
     if objective.beta > 0:
-        return SimCLR(spec)
+        return SimCLR(spec, encoder)
     algorithm_1 = ObjectiveSpec(
         name="bootstrap", predictor=True, target="ema", tau_base=objective.tau_base, beta=0.0, temperature=None
     )
-    return BYOL(spec) if objective == algorithm_1 else Ablation(spec)
+    return BYOL(spec, encoder) if objective == algorithm_1 else Ablation(spec, encoder)

@@ -14,6 +14,7 @@ from torch import Tensor
 from harness.config.method_file import check_required_packages, read_method_copy
 from harness.core.errors import ConfigError, first_line
 from harness.methods.ablations import Ablation
+from harness.models.encoder import Encoder
 from harness.specs.own_method import range_limits
 from harness.specs.pretraining import PretrainSpec
 
@@ -21,8 +22,8 @@ from harness.specs.pretraining import PretrainSpec
 class OwnMethod(Ablation):
     """BYOL's networks with a user's loss; `path` is the copy of the method's file in the folder of the run."""
 
-    def __init__(self, spec: PretrainSpec, path: Path) -> None:
-        super().__init__(spec)
+    def __init__(self, spec: PretrainSpec, encoder: Encoder, path: Path) -> None:
+        super().__init__(spec, encoder)
         objective = spec.objective
         assert objective.method is not None, "built-in losses have no file"
         self.name, self._loss_range = objective.method.name, range_limits(objective.method.loss_range)

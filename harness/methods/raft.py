@@ -9,14 +9,15 @@ from torch import Tensor
 
 from harness.methods.ablations import Ablation, keep_tangential_gradient
 from harness.methods.byol import regression_loss
+from harness.models.encoder import Encoder
 from harness.specs.pretraining import PretrainSpec
 
 
 class RAFT(Ablation):
     """Algorithm 1 of the RAFT paper, which has BYOL's networks and another loss."""
 
-    def __init__(self, spec: PretrainSpec) -> None:
-        super().__init__(spec)
+    def __init__(self, spec: PretrainSpec, encoder: Encoder) -> None:
+        super().__init__(spec, encoder)
         assert spec.objective.cross_model is not None, "RAFT has a weight for the distance from the target"
         self.cross_model = spec.objective.cross_model
 

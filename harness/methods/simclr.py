@@ -15,14 +15,15 @@ from torch import Tensor
 from harness.methods.ablations import Ablation, keep_tangential_gradient
 from harness.methods.base import gather_in_one_process
 from harness.methods.byol import l2_normalize, regression_loss
+from harness.models.encoder import Encoder
 from harness.specs.pretraining import PretrainSpec
 
 
 class SimCLR(Ablation):
     """Adds negatives to BYOL's loss: the views of the other images in the batch, with the weight beta."""
 
-    def __init__(self, spec: PretrainSpec) -> None:
-        super().__init__(spec)
+    def __init__(self, spec: PretrainSpec, encoder: Encoder) -> None:
+        super().__init__(spec, encoder)
         assert spec.objective.temperature is not None, "negatives need a temperature"
         self.temperature = spec.objective.temperature
         self.negatives = 2 * spec.schedule.statistics_batch - 1

@@ -50,15 +50,22 @@ def _linear(inputs: int, outputs: int, *, bias: bool) -> nn.Linear:
     return layer
 
 
+def build_resnet(model: ModelSpec) -> ResNet:
+    """Build one of our ResNets with random initial weights."""
+    encoder = ResNet(model.encoder, model.width, model.norm)
+    scale_weights(encoder, model.initial_scale)
+    set_residual_scales(encoder, model.residual_scale)
+    return encoder
+
+
 class EncoderWithProjector(nn.Module):
     """The encoder f and the projector g. The representation is y = f(x), and the projection is z = g(y)."""
 
-    def __init__(self, model: ModelSpec) -> None:
+    def __init__(self, model: ModelSpec, encoder: Encoder) -> None:
         super().__init__()
-        self.encoder = ResNet(model.encoder, model.width, model.norm)
-        self.projector = MLP(self.encoder.features, model.projector, norm=model.norm, output_norm=model.output_norm)
-        scale_weights(self, model.initial_scale)
-        set_residual_scales(self, model.residual_scale)
+        self.encoder = encoder
+        self.projector = MLP(encoder.features, model.projector, norm=model.norm, output_norm=model.output_norm)
+        scale_weights(self.projector, model.initial_scale)
 
     def forward(self, x: Tensor) -> tuple[Tensor, Tensor]:
         """Return the representation and the projection of one view."""
@@ -81,11 +88,10 @@ class Classifier(nn.Module):
         return logits
 
 
-def build_classifier(model: ModelSpec, classes: int) -> Classifier:
-    """Build a classifier with a new encoder."""
-    network = Classifier(ResNet(model.encoder, model.width, model.norm), classes)
-    scale_weights(network, model.initial_scale)
-    set_residual_scales(network, model.residual_scale)
+def build_classifier(model: ModelSpec, encoder: Encoder, classes: int) -> Classifier:
+    """Build a classifier that follows `encoder`."""
+    network = Classifier(encoder, classes)
+    scale_weights(network.classifier, model.initial_scale)
     return network
 
 

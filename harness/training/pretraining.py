@@ -14,7 +14,7 @@ from torch import Tensor
 from harness.data.storage.prepared_dataset import Dataset
 from harness.methods.base import Outputs
 from harness.methods.catalogue import build_method
-from harness.models.resnet import ResNet
+from harness.models.encoder import Encoder
 from harness.specs.pretraining import PretrainSpec
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import TrainingBatch, ViewFeed, noise_images
@@ -72,7 +72,7 @@ class Pretraining:
         dataset: Dataset,
         ranks: Ranks,
         online_classifier: bool = False,
-        online_knn: Callable[[ResNet], dict[str, float]] | None = None,
+        online_knn: Callable[[Encoder], dict[str, float]] | None = None,
         method_file: Path | None = None,
     ) -> None:
         self.spec, self.ranks = spec, ranks

@@ -25,7 +25,7 @@ from harness.evaluation.selection import selection_metric
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
-from harness.models.heads import build_classifier
+from harness.models.heads import build_classifier, build_resnet
 from harness.specs.choice import ChoiceSpec
 from harness.specs.finetune import FinetuneSpec
 from harness.specs.linear import LinearSpec
@@ -108,7 +108,7 @@ def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: Ru
 def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> float:
     """Return a checkpoint's test accuracy on the digits dataset, computed without the harness's scorer."""
     dataset = open_dataset("digits", data)
-    network = build_classifier(spec.model, dataset.classes).eval()
+    network = build_classifier(spec.model, build_resnet(spec.model), dataset.classes).eval()
     network.load_state_dict({name.removeprefix("network."): tensor for name, tensor in state.items()})
 
     def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[ViewParams]:

@@ -17,6 +17,7 @@ from harness.methods.byol import BYOL
 from harness.methods.catalogue import build_method
 from harness.methods.raft import align_loss
 from harness.methods.simclr import infonce_loss
+from harness.models.heads import build_resnet
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.batch_slices import slice_for_ranks
@@ -66,7 +67,14 @@ def test_an_ablation_without_changes_is_byol() -> None:
     byol = initial_state(spec)
     assert type(byol.method) is BYOL
     torch.manual_seed(spec.seed)
-    ablation = TrainingState(Ablation(spec), spec.optimizer, byol.learning_rate, byol.total, spec.precision, byol.ranks)
+    ablation = TrainingState(
+        Ablation(spec, build_resnet(spec.model)),
+        spec.optimizer,
+        byol.learning_rate,
+        byol.total,
+        spec.precision,
+        byol.ranks,
+    )
     for state in (byol, ablation):
         for step in range(3):
             train_step(state, [noise_views(8, step)])

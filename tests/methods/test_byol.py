@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from harness.methods.ablations import Ablation
 from harness.methods.byol import TargetNetwork
 from harness.methods.catalogue import build_method
-from harness.models.heads import EncoderWithProjector
+from harness.models.heads import EncoderWithProjector, build_resnet
 from harness.models.norm import update_running_stats
 from harness.specs.run_key import run_key
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, noise_views, pretrain_spec
@@ -24,13 +24,15 @@ from tests.support.runs.small_pretrainings import BYOL, SIMCLR, noise_views, pre
 def online() -> EncoderWithProjector:
     """Return a small online network, identical in every test."""
     torch.manual_seed(0)
-    return EncoderWithProjector(pretrain_spec(BYOL).model)
+    model = pretrain_spec(BYOL).model
+    return EncoderWithProjector(model, build_resnet(model))
 
 
 def with_target(target: str, **changes: Any) -> Ablation:
     """Return BYOL with the given kind of target, and with the same initial weights in every test."""
     torch.manual_seed(0)
-    return Ablation(pretrain_spec({**BYOL, "target": target, "tau_base": 0.9 if target == "ema" else None, **changes}))
+    spec = pretrain_spec({**BYOL, "target": target, "tau_base": 0.9 if target == "ema" else None, **changes})
+    return Ablation(spec, build_resnet(spec.model))
 
 
 def compared_tensors(method: Ablation) -> tuple[Tensor, ...]:

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.methods.own_method import OwnMethod
+from harness.methods.catalogue import build_method
 from harness.training.step import train_step
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
@@ -24,7 +24,7 @@ HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=Fals
 def loss_of(path: Path, first: Tensor, second: Tensor) -> Tensor:
     """Return the loss of a method for the projections of two views."""
     views = first.requires_grad_(), second
-    return OwnMethod(own_method_spec(path), path).compare(*views, *views)
+    return build_method(own_method_spec(path), 0, path).compare(*views, *views)
 
 
 def columns(view: Tensor) -> list[list[float]]:
@@ -122,7 +122,7 @@ def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
     with pytest.raises(ConfigError, match=r"^\S+mine.py: line 5 \(torch.nn.Dropout\(2\)\): ValueError: dropout .*$"):
-        OwnMethod(own_method_spec(path), path)
+        build_method(own_method_spec(path), 0, path)
 
 
 def importing_yaml(folder: Path, pin: str) -> Path:
@@ -151,4 +151,4 @@ def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> N
     path = importing_yaml(tmp_path, pin)
     planned = own_method_spec(path)
     with pytest.raises(ConfigError, match=problem):
-        OwnMethod(planned, path)
+        build_method(planned, 0, path)

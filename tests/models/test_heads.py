@@ -10,7 +10,7 @@ import torchvision
 from torch import nn
 
 from harness.methods.byol import TargetNetwork
-from harness.models.heads import EncoderWithProjector, build_classifier, build_predictor
+from harness.models.heads import EncoderWithProjector, build_classifier, build_predictor, build_resnet
 from harness.models.norm import BatchNorm
 from harness.specs.pretraining import ModelSpec
 
@@ -21,7 +21,7 @@ MODEL = ModelSpec(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8
 def online() -> EncoderWithProjector:
     """Return a small online network, identical in every test."""
     torch.manual_seed(0)
-    return EncoderWithProjector(MODEL)
+    return EncoderWithProjector(MODEL, build_resnet(MODEL))
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def build(model: ModelSpec) -> nn.ModuleList:
     """Return a predictor and an online network, always created with the same seed."""
     torch.manual_seed(5)
     head = build_predictor(model)
-    return nn.ModuleList([head, EncoderWithProjector(model)])
+    return nn.ModuleList([head, EncoderWithProjector(model, build_resnet(model))])
 
 
 @pytest.mark.parametrize("norm", ["group", "batch"])
@@ -89,9 +89,10 @@ def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
     """Check that supervised training and BYOL start with the same encoder weights if they have the same seed."""
     torch.manual_seed(3)
     model = replace(MODEL, projector=(), predictor=None, initial_scale=0.5)
-    network = build_classifier(model, 7)
+    network = build_classifier(model, build_resnet(model), 7)
     torch.manual_seed(3)
-    online = EncoderWithProjector(replace(MODEL, initial_scale=0.5))
+    model = replace(MODEL, initial_scale=0.5)
+    online = EncoderWithProjector(model, build_resnet(model))
     for (name, a), b in zip(network.encoder.state_dict().items(), online.encoder.state_dict().values(), strict=True):
         assert torch.equal(a, b), name
     x = torch.randn(4, 3, 16, 16)
@@ -103,7 +104,7 @@ def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
 def test_initial_networks_never_change() -> None:
     """Check that a seed gives the same initial networks as in earlier versions, by comparing sums of their weights."""
     torch.manual_seed(3)
-    online, head = EncoderWithProjector(MODEL), build_predictor(MODEL)
+    online, head = EncoderWithProjector(MODEL, build_resnet(MODEL)), build_predictor(MODEL)
     sums = [sum(p.detach().double().abs().sum().item() for p in module.parameters()) for module in (online, head)]
     assert sums == pytest.approx([3718.569261554512, 72.23600482055917], rel=1e-6)
 
@@ -127,5 +128,5 @@ def test_residuals_can_start_at_zero(encoder: str) -> None:
     expected = zero_weights(torchvision.models.get_model(encoder, zero_init_residual=True))
     model = replace(MODEL, encoder=encoder, residual_scale=0.0)
     assert len(expected) == {"resnet18": 8, "resnet50": 16}[encoder]
-    assert zero_weights(EncoderWithProjector(model).encoder) == expected
-    assert zero_weights(build_classifier(model, 10).encoder) == expected
+    assert zero_weights(EncoderWithProjector(model, build_resnet(model)).encoder) == expected
+    assert zero_weights(build_classifier(model, build_resnet(model), 10).encoder) == expected

@@ -11,7 +11,7 @@ import torch
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.methods.base import Method
-from harness.methods.own_method import OwnMethod
+from harness.methods.catalogue import build_method
 from harness.specs.pretraining import PretrainSpec
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch
@@ -176,7 +176,7 @@ def test_the_loss_range_of_an_own_method() -> None:
     first = FirstUpdatesCheck(
         lambda _step: np.arange(8),
         Ranks.join(8, 8),
-        OwnMethod(own_method_spec(EXAMPLE_METHODS["vicreg"]), EXAMPLE_METHODS["vicreg"]),
+        build_method(own_method_spec(EXAMPLE_METHODS["vicreg"]), 0, EXAMPLE_METHODS["vicreg"]),
     )
     for step, loss in enumerate((1e6, -1.0)):
         first.record(step, torch.arange(8), torch.tensor(loss))

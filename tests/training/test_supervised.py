@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from safetensors.torch import load_file
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.models.heads import build_classifier
+from harness.models.heads import build_classifier, build_resnet
 from harness.models.norm import BATCH_STATISTICS, find_batch_norms, update_running_stats
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
@@ -33,7 +33,7 @@ def task(digits: Dataset) -> Iterator[Pretraining]:
 def test_first_updates_equal_plain_torch(task: Pretraining, digits: Dataset) -> None:
     """Check the first updates against torch's SGD and cross-entropy in a simple loop."""
     torch.manual_seed(task.spec.seed)
-    network = build_classifier(task.spec.model, digits.classes).double()
+    network = build_classifier(task.spec.model, build_resnet(task.spec.model), digits.classes).double()
     decayed = [p for p in network.parameters() if p.ndim > 1]
     spared = [p for p in network.parameters() if p.ndim <= 1]
     groups = [{"params": decayed, "weight_decay": 1e-2}, {"params": spared, "weight_decay": 0.0}]
