@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 from harness.models.encoder import Encoder
 
-# tensors with one row for each image, from which metrics are computed; they do not affect the training
+# tensors with one row for each image, for the metrics and for `after_update`; they pass no gradient
 Outputs = dict[str, Tensor]
 
 
@@ -34,6 +34,8 @@ class Method(nn.Module):
         uses_labels: whether `loss` gets the labels after the views.
         gather: concatenates a tensor over the processes that share batch statistics, and passes gradients back.
         offset: the position of this process's images in the result of `gather`.
+        gather_all: concatenates a tensor over all processes, also those that do not share batch statistics.
+        outputs: what `loss` has returned beside the loss, for this process's images of the last update.
         autocast: returns the context in which networks compute; losses are computed outside of it.
         joins_views: whether `run_network` passes all views in one batch, in which each has its own batch statistics.
 
@@ -47,6 +49,8 @@ class Method(nn.Module):
         self.name = type(self).__name__
         self.gather: Callable[[Tensor], Tensor] = gather_in_one_process
         self.offset = 0
+        self.gather_all: Callable[[Tensor], Tensor] = gather_in_one_process
+        self.outputs: Outputs = {}
         self.autocast: Callable[[], AbstractContextManager[object]] = nullcontext
         self.joins_views = False
 
@@ -56,6 +60,18 @@ class Method(nn.Module):
 
     def after_update(self, step: int, total: int) -> None:
         """Change what is not trained by gradients, after the optimizer's step number `step` of `total`, from 0."""
+
+    def mean_over_all(self, tensor: Tensor) -> Tensor:
+        """Return `gather(tensor).mean(0)`, with its gradient, but send only one row for each process."""
+        return self.gather(tensor.mean(0, keepdim=True)).mean(0)
+
+    def collect(self, name: str) -> Tensor:
+        """Return the output `name` of `loss` for all images of the update, in their order; for use in `after_update`.
+
+        `loss` is called once for each group of images and process, and must therefore change nothing. A queue or a
+        centre that is changed from this tensor is the same in all processes, whatever their number.
+        """
+        return self.gather_all(self.outputs[name])
 
     def metrics(self) -> dict[str, float]:
         """Return the numbers that the method adds to the learning curves."""

@@ -53,7 +53,7 @@ class TrainingState:
         self.may_skip_layers = bool(find_foreign_encoders(method))
         self.loss_scaler = LossScaler(ranks.device) if precision == "float16" else None
         method.autocast = partial(autocast_networks, precision, ranks.device)
-        method.gather, method.offset = ranks.gather, ranks.plan.offset
+        method.gather, method.offset, method.gather_all = ranks.gather, ranks.plan.offset, ranks.gather_all
         norm.set_process_group(method, ranks.group)
         if ranks.group is not None:  # each layer then sends the statistics of all views in one message
             self.join_views()

@@ -40,6 +40,7 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
         # Batch norm's running statistics move once per update, by the mean over the groups of all processes.
         # If the whole update is a single group, the processes have shared their statistics already.
         update_running_stats(state.batch_norms, across=None if ranks.plan.groups == 1 else ranks.world_group)
+    method.outputs = {name: torch.cat([output[name] for output in outputs]) for name in outputs[0]}
     method.after_update(state.step, state.total)
     state.step += 1
-    return torch.stack(losses).mean(), {name: torch.cat([output[name] for output in outputs]) for name in outputs[0]}
+    return torch.stack(losses).mean(), method.outputs

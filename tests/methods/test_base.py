@@ -29,11 +29,10 @@ class Centred(Method):
 
     def loss(self, *views: Tensor) -> tuple[Tensor, Outputs]:
         features = torch.stack(self.run_network(self.backbone, *views))
-        self._mean = features.detach().mean((0, 1))
-        return (self.scale * features - self.centre).square().mean(), {}
+        return (self.scale * features - self.centre).square().mean(), {"features": features.mean(0)}
 
     def after_update(self, step: int, total: int) -> None:
-        self.centre.lerp_(self._mean, 1 - step / total)
+        self.centre.lerp_(self.collect("features").mean(0), 1 - step / total)
 
 
 def start() -> TrainingState:
