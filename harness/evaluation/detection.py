@@ -93,7 +93,9 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
         network.to(self.device, torch.get_default_dtype()).train()
         super().__init__(spec, feed, network, BoxDetection(network), spec.steps, ranks)
-        self.state.optimizer.register_step_pre_hook(lambda *_: self._clip_gradient())
+        # With fixed statistics, batch norm does not scale growing activations back. One step that is too long then
+        # makes the next gradient longer still, and the loss overflows within a few updates.
+        self.state.clip_norm = spec.max_gradient_norm
 
     def learning_rate(self, step: int) -> float:
         spec = self.spec
@@ -113,15 +115,6 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
         return score_only_candidate(self.spec.evaluation, "ap50", self._score_test_split, seal, self.ranks)
-
-    def _clip_gradient(self) -> None:
-        """Limit the length of the gradient, after it was averaged over all images and processes.
-
-        With fixed statistics, batch norm does not scale growing activations back. One step that is too long then makes
-        the next gradient longer still, and the loss overflows within a few updates.
-        """
-        if self.spec.max_gradient_norm is not None:
-            torch.nn.utils.clip_grad_norm_(self.state.trained_parameters(), self.spec.max_gradient_norm)
 
     def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
         drawn = draw_uniforms(self.spec.seed, epoch, number, len(DrawIndex))

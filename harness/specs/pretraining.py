@@ -27,6 +27,9 @@ from harness.specs.views import ViewPair
 
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
 REHEARSED_EPOCHS = 2
+USUAL_EXCLUSIONS = "usual"  # the word in `optimizer.no_decay` that is no pattern
+
+OptimizerName = Literal["lars", "sgd", "adam", "adamw"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -147,23 +150,30 @@ class OptimizerSpec:
 
     Attributes:
         name: the algorithm. For `lars` and `sgd` (with Nesterov momentum), the learning rate is base_lr * update_batch
-            / 256 times the schedule's factor. For `adam`, the learning rate is base_lr times the schedule's factor.
-        momentum: the decay rate of the momentum; for `adam`, this is beta_1, and beta_2 is 0.999.
+            / 256 times the schedule's factor. For `adam` and `adamw`, it is base_lr times the schedule's factor.
+        momentum: the decay rate of the momentum; for `adam` and `adamw`, this is beta_1, and beta_2 is 0.999.
         trust: the trust coefficient of LARS; None for other optimizers.
         predictor_multiplier: a factor on the learning rate of the predictor (lambda in the paper).
         projector_multiplier: a factor on the learning rate of the projector (mu in the paper).
         base_lr: the learning rate after the warm-up; for `lars` and `sgd`, that of a batch of 256 images.
-        weight_decay: the factor by which the weights are added to their gradient.
+        weight_decay: the factor by which the weights are added to their gradient; `adamw` instead shrinks them in each
+            update by this factor times the learning rate.
+        clip_norm: the greatest length of the gradient of all parameters together; None for no limit.
+        no_decay: the parameters without weight decay, which LARS also does not scale: patterns of their names, such as
+            `*.prototypes.*`, and the word `usual`. This word means biases and norm parameters; for `adamw`, also
+            tokens, position embeddings, and what a network's `no_weight_decay()` names. `adam` decays all parameters.
 
     """
 
-    name: Literal["lars", "sgd", "adam"]
+    name: OptimizerName
     base_lr: float
     weight_decay: float
     momentum: float
     trust: float | None
     predictor_multiplier: float = neutral(1.0)
     projector_multiplier: float = neutral(1.0)
+    clip_norm: float | None = neutral(None)
+    no_decay: tuple[str, ...] = neutral((USUAL_EXCLUSIONS,))
 
 
 @dataclass(frozen=True, kw_only=True)

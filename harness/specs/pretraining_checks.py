@@ -10,7 +10,7 @@ from harness.core.from_dict import StructureError, unknown_name_message
 from harness.specs.checks import check_view, check_within
 from harness.specs.datasets import DATASETS
 from harness.specs.own_method import METHOD_SETTINGS_KEY, range_limits
-from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec, ScheduleSpec
+from harness.specs.pretraining import USUAL_EXCLUSIONS, ObjectiveSpec, OptimizerSpec, PretrainSpec, ScheduleSpec
 
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented
 # the names of ENCODERS in harness/models/resnet.py, which cannot be imported without torch
@@ -162,12 +162,17 @@ def _check_optimizer(optimizer: OptimizerSpec) -> None:
         ("projector_multiplier", math.inf),
     ):
         check_within(getattr(optimizer, name), most, f"optimizer.{name}")
-    if optimizer.name == "adam" and optimizer.momentum == 1.0:
-        raise StructureError("optimizer.momentum", "must be below 1 for adam, which divides by 1 - momentum")
+    if optimizer.name in ("adam", "adamw") and optimizer.momentum == 1.0:
+        problem = f"must be below 1 for {optimizer.name}, which divides by 1 - momentum"
+        raise StructureError("optimizer.momentum", problem)
+    if optimizer.clip_norm is not None and not 0 < optimizer.clip_norm < math.inf:
+        raise StructureError("optimizer.clip_norm", f"must be above 0, or null for no limit, not {optimizer.clip_norm}")
+    if optimizer.name == "adam" and optimizer.no_decay != (USUAL_EXCLUSIONS,):
+        raise StructureError("optimizer.no_decay", "has no effect for adam, which decays every parameter; use adamw")
     if optimizer.name == "sgd" and optimizer.momentum == 0:
         raise StructureError("optimizer.momentum", "must be above 0 for sgd, which uses Nesterov momentum")
     if (optimizer.name == "lars") != (optimizer.trust is not None):
-        raise StructureError("optimizer.trust", "must be a number for lars, and null for sgd and adam")
+        raise StructureError("optimizer.trust", "must be a number for lars, and null for sgd, adam and adamw")
 
 
 def _check_schedule(schedule: ScheduleSpec) -> None:

@@ -6,12 +6,14 @@ and its accuracy is never used to choose anything.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import torch
 from torch import Tensor, nn
 
 from harness.methods.supervised import Supervised
 from harness.models.resnet import initialise_weights
-from harness.specs.pretraining import OptimizerSpec
+from harness.specs.pretraining import USUAL_EXCLUSIONS, OptimizerSpec
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 
@@ -24,6 +26,7 @@ class OnlineClassifier:
         self.layer = nn.Linear(encoder.features, classes)
         initialise_weights(self.layer)
         method = Supervised(self.layer, classes).to(ranks.device, encoder.conv1.weight.dtype)
+        optimizer = replace(optimizer, no_decay=(USUAL_EXCLUSIONS,))  # patterns name the pretraining's parameters
         self.state = TrainingState(method, optimizer, pretraining.learning_rate, pretraining.total, "float32", ranks)
         self._correct = torch.zeros(1, device=ranks.device)
 

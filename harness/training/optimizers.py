@@ -1,22 +1,28 @@
-"""Create the optimizer of a run: LARS, SGD or Adam."""
+"""Create the optimizer of a run: LARS, SGD, Adam or AdamW."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import Any
 
 from torch import nn
-from torch.optim import SGD, Adam
+from torch.optim import SGD, Adam, AdamW
 from torch.optim import Optimizer as TorchOptimizer
 
-from harness.specs.pretraining import OptimizerSpec
+from harness.core.errors import ConfigError
+from harness.specs.pretraining import USUAL_EXCLUSIONS, OptimizerSpec
 from harness.training.lars import LARS
+
+# how timm and transformers name learned tokens and position embeddings, such as `cls_token` and `pos_embed`
+_TOKEN_OR_POSITION = re.compile(r"(_tokens?|pos_embed\w*|position_embeddings?(\.weight)?|position_bias_table)$")
 
 
 def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
-    """Return the optimizer that a spec describes: LARS, SGD with Nesterov momentum, or Adam.
+    """Return the optimizer that a spec describes: LARS, SGD with Nesterov momentum, Adam or AdamW.
 
-    For LARS and SGD, weight decay does not apply to biases and norm parameters. Adam uses torch's L2 weight decay for
+    Weight decay does not apply to the parameters of the spec's `no_decay`, but Adam uses torch's L2 weight decay for
     every parameter. The optimizer is created with a learning rate of 0, because the training step sets the learning
     rates in each update: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module`
     that are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0
@@ -30,23 +36,65 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
             parameter.requires_grad_(False)
         if parameter.requires_grad:
             by_multiplier.setdefault(multiplier, []).append(parameter)
-    groups = [group for factor, parameters in by_multiplier.items() for group in parameter_groups(parameters, factor)]
+    undecayed = find_undecayed(spec, module)
+    groups = [group for factor, part in by_multiplier.items() for group in parameter_groups(part, factor, undecayed)]
+    decayed = [{**group, "weight_decay": spec.weight_decay if group["adapt"] else 0.0} for group in groups]
     if spec.name == "sgd":
-        decayed = [{**group, "weight_decay": spec.weight_decay if group["adapt"] else 0.0} for group in groups]
         return SGD(decayed, lr=0.0, momentum=spec.momentum, nesterov=True)
+    if spec.name == "adamw":
+        return AdamW(decayed, lr=0.0, betas=(spec.momentum, 0.999), eps=1e-8)
     if spec.name == "adam":
         return Adam(groups, lr=0.0, betas=(spec.momentum, 0.999), eps=1e-8, weight_decay=spec.weight_decay)
     assert spec.trust is not None, "LARS has a trust coefficient"
     return LARS(groups, lr=0.0, weight_decay=spec.weight_decay, momentum=spec.momentum, trust=spec.trust)
 
 
-def parameter_groups(parameters: Sequence[nn.Parameter], multiplier: float = 1.0) -> list[dict[str, Any]]:
-    """Return one parameter group for weights, and one for biases and norm parameters, which LARS treats differently.
+def find_undecayed(spec: OptimizerSpec, module: nn.Module) -> set[nn.Parameter]:
+    """Return the parameters that `no_decay` excludes from weight decay; raise ConfigError if a pattern matches none.
 
-    A parameter is a weight if it has two or more dimensions. If parameters were selected by their names, some batch
-    norms would be missed. `multiplier` is stored in the groups, for the code that sets their learning rates.
+    Biases and norm parameters are those with fewer than two dimensions. If they were selected by their names, some
+    batch norms would be missed.
     """
+    named = dict(module.named_parameters())
+    names: set[str] = set()
+    for pattern in spec.no_decay:
+        if pattern == USUAL_EXCLUSIONS:
+            names |= {name for name, parameter in named.items() if parameter.ndim <= 1}
+            names |= _find_tokens_and_positions(module) if spec.name == "adamw" else set()
+        elif matched := {name for name in named if fnmatchcase(name, pattern)}:
+            names |= matched
+        else:
+            problem = f"optimizer.no_decay: {pattern!r} matches no parameter"
+            raise ConfigError(problem, f"write a pattern for whole names such as {next(iter(named))!r}")
+    return {named[name] for name in names}
+
+
+def _find_tokens_and_positions(module: nn.Module) -> set[str]:
+    """Return the names of tokens and position embeddings, and of what networks list in `no_weight_decay()`."""
+    # an entry of such a list names a parameter or a layer, relative to its network, and may be a pattern
+    listed = [
+        f"{prefix}.{entry}".lstrip(".") + ending
+        for prefix, network in module.named_modules()
+        for entry in getattr(network, "no_weight_decay", tuple)()
+        for ending in ("", ".*")
+    ]
+    return {
+        name
+        for name, _ in module.named_parameters()
+        if _TOKEN_OR_POSITION.search(name) or any(fnmatchcase(name, pattern) for pattern in listed)
+    }
+
+
+def parameter_groups(
+    parameters: Sequence[nn.Parameter], multiplier: float = 1.0, undecayed: set[nn.Parameter] | None = None
+) -> list[dict[str, Any]]:
+    """Return one parameter group with weight decay and the scaling of LARS, and one without both.
+
+    The second has the parameters in `undecayed`; by default, biases and norm parameters. `multiplier` is stored in the
+    groups, for the code that sets their learning rates.
+    """
+    undecayed = {p for p in parameters if p.ndim <= 1} if undecayed is None else undecayed
     return [
-        {"params": [p for p in parameters if p.ndim > 1], "adapt": True, "multiplier": multiplier},
-        {"params": [p for p in parameters if p.ndim <= 1], "adapt": False, "multiplier": multiplier},
+        {"params": [p for p in parameters if p not in undecayed], "adapt": True, "multiplier": multiplier},
+        {"params": [p for p in parameters if p in undecayed], "adapt": False, "multiplier": multiplier},
     ]

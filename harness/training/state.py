@@ -48,6 +48,7 @@ class TrainingState:
     ) -> None:
         self.method, self.optimizer = method.train(), build_optimizer(optimizer, method)
         self.learning_rate, self.total, self.ranks = learning_rate, total, ranks
+        self.clip_norm = optimizer.clip_norm
         self.step = 0  # the number of finished updates
         # a foreign network may leave parameters unused, and not the same ones in every process or update
         self.may_skip_layers = bool(find_foreign_encoders(method))

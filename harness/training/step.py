@@ -35,6 +35,8 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
     for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
         part["lr"] = state.learning_rate(state.step) * part["multiplier"]
     with scaler.undo_on_overflow(optimizer, state.batch_norms) if scaler else nullcontext():
+        if state.clip_norm is not None:  # the gradient is now that of the whole update, without float16's scale
+            torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)
         optimizer.step()
 
         # Batch norm's running statistics move once per update, by the mean over the groups of all processes.

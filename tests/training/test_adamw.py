@@ -1,0 +1,123 @@
+"""Check AdamW, the exclusions from weight decay and the clipping of gradients against their formulas."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import ModuleType
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+
+from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.pretraining_checks import check_pretrain
+from harness.training.optimizers import build_optimizer
+from harness.training.schedules import peak_learning_rate
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
+
+ADAMW: dict[str, Any] = {"name": "adamw", "base_lr": 1e-3, "weight_decay": 0.1, "trust": None}
+BIASES = {"norm.weight", "norm.bias", "mix.bias"}
+TOKENS = {"cls_token", "pos_embed", "position_embeddings", "table.weight"}
+
+
+class Transformer(nn.Module):
+    """A network with the kinds of parameters that the transformers of timm and Hugging Face have."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.cls_token, self.pos_embed, self.position_embeddings = (nn.Parameter(torch.ones(1, 2, 3)) for _ in range(3))
+        self.norm, self.mix, self.table = nn.LayerNorm(3), nn.Linear(3, 3), nn.Embedding(2, 3)
+
+    def no_weight_decay(self) -> set[str]:
+        return {"table", "absent"}
+
+
+def spec_with(precision: str | None = None, **changes: Any) -> PretrainSpec:
+    spec = pretrain_spec(BYOL, precision=precision)
+    return replace(spec, optimizer=replace(spec.optimizer, **changes))
+
+
+def flat_gradient(state: TrainingState) -> Tensor:
+    return torch.cat([weight.grad.cpu().flatten() for weight in state.trained_parameters()])
+
+
+def test_adamw_equals_its_paper() -> None:
+    """Check three updates against Loshchilov and Hutter's Algorithm 2, in which the decay bypasses the moments."""
+    torch.manual_seed(0)
+    layer, rate = nn.Linear(3, 2).double(), peak_learning_rate(0.3, 1024, "adamw")
+    optimizer = build_optimizer(spec_with(**ADAMW).optimizer, layer)
+    expected = {p: (p.detach().clone(), 0.0, 0.0) for p in layer.parameters()}
+    for t in (1, 2, 3):
+        for p, (w, m, v) in expected.items():
+            p.grad = torch.randn_like(p)
+            first, second = 0.9 * m + 0.1 * p.grad, 0.999 * v + 0.001 * p.grad**2
+            step = first / (1 - 0.9**t) / ((second / (1 - 0.999**t)).sqrt() + 1e-8)
+            expected[p] = (w - 0.3 * (step + 0.1 * w * (p is layer.weight)), first, second)
+        for group in optimizer.param_groups:
+            group["lr"] = rate
+        optimizer.step()
+    for p, (w, _, _) in expected.items():
+        torch.testing.assert_close(p.detach(), w, rtol=0, atol=1e-12)
+
+
+@pytest.mark.parametrize(
+    ("changes", "kept"),
+    [
+        (ADAMW, BIASES | TOKENS),
+        (ADAMW | {"no_decay": ("usual", "*.mix.*")}, BIASES | TOKENS | {"mix.weight"}),
+        (ADAMW | {"no_decay": ()}, set()),
+        (ADAMW | {"name": "sgd"}, BIASES),
+        ({"weight_decay": 0.1, "no_decay": ("*.cls_token",)}, {"cls_token"}),
+    ],
+)
+def test_excluded_parameters_do_not_decay(changes: dict[str, Any], kept: set[str]) -> None:
+    """Check which parameters keep their values in an update whose gradient is 0."""
+    network = Transformer()
+    optimizer = build_optimizer(spec_with(**changes).optimizer, nn.ModuleDict({"encoder": network}))
+    for parameter in network.parameters():
+        nn.init.ones_(parameter)
+        parameter.grad = torch.zeros_like(parameter)
+    for group in optimizer.param_groups:
+        group["lr"] = 1.0
+    optimizer.step()
+    assert {name for name, parameter in network.named_parameters() if bool((parameter == 1).all())} == kept
+
+
+def test_mistakes_are_refused() -> None:
+    """Check that a setting that could not have its intended effect is not silently accepted."""
+    with pytest.raises(ConfigError, match="'mix' matches no parameter"):
+        build_optimizer(spec_with(no_decay=("mix",)).optimizer, Transformer())
+    with pytest.raises(StructureError, match="clip_norm: must be above 0"):
+        check_pretrain(spec_with(clip_norm=0.0))
+    with pytest.raises(StructureError, match="no_decay: has no effect for adam"):
+        check_pretrain(spec_with(**ADAMW | {"name": "adam", "no_decay": ()}))
+
+
+@pytest.mark.parametrize("precision", ["float32", "float16"])
+def test_the_gradient_of_the_whole_update_is_clipped(precision: str) -> None:
+    """Check that clipping shortens the mean gradient of all groups, without float16's scale, and no shorter one."""
+    gradients = {}
+    for limit in (None, 1e-2, 1e4):
+        state = initial_state(spec_with(precision, **ADAMW, clip_norm=limit))
+        train_step(state, [noise_views(8, 0), noise_views(8, 1)])
+        gradients[limit] = flat_gradient(state)
+    torch.testing.assert_close(gradients[1e-2], gradients[None] * 1e-2 / gradients[None].norm(), rtol=1e-4, atol=0)
+    assert torch.equal(gradients[1e4], gradients[None])
+
+
+def test_clipped_adamw_neither_waits_nor_keeps_an_overflow(accelerator: ModuleType) -> None:
+    """Check that the host waits for no update in float16, and that one that overflows leaves the weights unchanged."""
+    state = initial_state(spec_with("float16", **ADAMW, clip_norm=0.1), accelerator.DEVICE)
+    views = tuple(view.to(accelerator.DEVICE) for view in noise_views(8))
+    train_step(state, [views])
+    assert float(flat_gradient(state).norm()) == pytest.approx(0.1, rel=1e-3)
+    before = [weight.detach().cpu().clone() for weight in state.trained_parameters()]
+    with accelerator.count_host_waits() as waits:
+        train_step(state, [tuple(1e6 * view for view in views)])
+    assert not waits
+    assert all(torch.equal(a.cpu(), b) for a, b in zip(state.trained_parameters(), before, strict=True))
