@@ -20,6 +20,7 @@ from harness.commands.addresses import (
     warn_if_outdated,
 )
 from harness.commands.arguments import EncoderChoice
+from harness.commands.backbones import import_backbones
 from harness.commands.embed import load_embedder
 from harness.commands.output import print_warning
 from harness.commands.own_rows import name_tables_with_encoders
@@ -88,7 +89,8 @@ def sweep(
 
     """
     fields = {"recipe": recipe, "grid": grid or {}, **options}
-    sweep_name = plan_and_save(draft_sweep(*compose_sweep(_to_builtins(fields), name)), profile)
+    declared, document = compose_sweep(_to_builtins(fields), name)
+    sweep_name = plan_and_save(draft_sweep(import_backbones(declared, profile), document), profile)
     if run([sweep_name], profile, None, ()):
         remedy = f"call this function again, or read the others with harness.results({sweep_name!r}, {profile=})"
         raise ConfigError(f"a run of sweep '{sweep_name}' has failed or lacks its data", remedy)

@@ -152,11 +152,10 @@ def _import_own_run(
         raise ConfigError(f"{word} is a run of this project", "leave out all options but --image-size")
     runs, key = read_site().runs, _find_own_encoder(word, profile)
     spec, state = read_spec(runs, key, EncoderSpec), load_encoder(runs, key).state_dict()
-    size, definition = spec.data.image_size if isinstance(spec, PretrainSpec) else None, b""
+    size = spec.data.image_size if isinstance(spec, PretrainSpec) else None
     if isinstance(spec, ImportedEncoderSpec):
         size = find_image_size(spec)
-        definition = b"" if spec.has_feature_maps else (runs.attempt_folder(key) / spec.definition_file).read_bytes()
-    copy = checked_encoders.copy_own_encoder(spec, state, options.image_size or size, definition)
+    copy = checked_encoders.copy_own_encoder(spec, state, options.image_size or size, runs)
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
     return importing.store_encoder(copy, source, name, word, runs, current_commit(), say)
 

@@ -28,6 +28,7 @@ from harness.planning.site import Site, check_site_writable, check_tables_writab
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table
 from harness.scheduling.demand import RehearsedRuns
+from harness.specs.backbone import find_import_key
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder
 
@@ -109,8 +110,9 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
         shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
     for file in (*site.home.glob("mlflow.db*"), site.home / KILLED_FILE):
         file.unlink(missing_ok=True)
-    for key, subject in plan.subjects.items():
-        if subject.is_imported and real.attempt_folder(key).is_dir():
+    for key in filter(None, {find_import_key(subject) for subject in plan.subjects.values()}):
+        if real.attempt_folder(key).is_dir():
+            shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
             site.runs.attempt_folder(key).mkdir(parents=True)
             for file in real.attempt_folder(key).iterdir():  # the weights, and the definition of a foreign network
                 if file.is_file() and file.name != RECORD_FILE:

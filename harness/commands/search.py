@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.commands.arguments import add_profile, non_negative_hours, positive_int
+from harness.commands.backbones import import_backbones
 from harness.commands.output import pluralize, print_line
 from harness.commands.planning import plan_runs
 from harness.commands.rendering import build_tables, read_layouts
@@ -144,7 +145,8 @@ def run_search(name: str, profile: str) -> int:
 
 def draft_search(fields: Mapping[str, Any], name: str | None, profile: str) -> SweepDraft:
     """Return a new search with its first combinations, or the saved one that the declaration continues or extends."""
-    draft = _with_missing_trials(draft_sweep(*compose_sweep(fields, name)), profile)
+    declared, document = compose_sweep(fields, name)
+    draft = _with_missing_trials(draft_sweep(import_backbones(declared, profile), document), profile)
     _check_metric_is_reported(draft.declared, draft.document, profile)
     return draft
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands.arguments import add_profile, comma_separated, positive_int
+from harness.commands.backbones import import_backbones
 from harness.commands.encoders import resolve_encoder
 from harness.commands.output import print_line, print_table, text_table
 from harness.commands.plan import PlanOptions, estimate_plan, plan
@@ -102,7 +103,7 @@ def _import_encoders(declared: SweepFile, folder: Path, profile: str, imported: 
     }
     labels = {names.get(name, name): text for name, text in declared.labels.items()}
     encoders = dict.fromkeys(names.get(word, word) for word in declared.encoders)
-    return replace(declared, encoders=tuple(encoders), labels=labels)
+    return import_backbones(replace(declared, encoders=tuple(encoders), labels=labels), profile, folder, imported)
 
 
 def plan_or_run(draft: SweepDraft, options: SweepOptions, finish: Callable[[str, str], int]) -> int:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, NamedTuple, TypeVar
 
+from harness.config.backbone_settings import resolve_backbone
 from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.defaults import with_defaults, with_derived_settings
 from harness.config.encoder_descriptions import read_description
@@ -115,11 +116,15 @@ def build_encoder(cell: DeclaredCell, context: ExpansionContext) -> CellEncoder:
     sizes = ImageSizes(paper.data.image_size, spec.data.image_size)
     if not cell.untrained:
         return CellEncoder(spec, _replaced_settings(paper, spec, tuned), sizes, sizes.here)
-    theirs, ours = (
-        UntrainedEncoderSpec(kind="random", encoder=model.encoder, width=model.width, norm=model.norm, seed=0)
-        for model in (paper.model, spec.model)
-    )
+    if spec.model.weights is not None:  # the encoder before its training, evaluated exactly as it is afterwards
+        return CellEncoder(spec.model.weights, (), sizes, None)
+    theirs, ours = _before_training(paper), _before_training(spec)
     return CellEncoder(ours, _replaced_settings(theirs, ours, tuned), sizes, None)
+
+
+def _before_training(spec: PretrainSpec) -> UntrainedEncoderSpec:
+    (encoder, width, norm), backbone = spec.architecture, spec.describe_backbone()
+    return UntrainedEncoderSpec(kind="random", encoder=encoder, width=width, norm=norm, seed=0, backbone=backbone)
 
 
 def _replaced_settings(
@@ -164,6 +169,7 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[P
     placeholders = {"kind": "pretrain", "seed": 0}
 
     def build(config: LayeredConfig, _at_paper_scale: bool) -> PretrainSpec:
+        config = resolve_backbone(config, cell.recipe_changes)
         return with_derived_settings(config, placeholders).build(PretrainSpec, check_pretrain).canonical()
 
     return _apply_changes_and_profile(

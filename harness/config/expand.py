@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from harness.config.backbone_settings import WEIGHTS
 from harness.config.cell_specs import ExpansionContext, build_encoder, build_evaluation
 from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_cells, untrained_cell
 from harness.config.expanded_table import CellReplicate, ExpandedTable, list_shortcuts
@@ -89,9 +90,10 @@ def expand_table_file(
     needs_baseline = not any(declared_cell.untrained for declared_cell in cells) and not all(
         declared_cell.imported for declared_cell in cells
     )
-    if cell is None and profile_file.untrained and needs_baseline:
+    continues = table.set.get(WEIGHTS) is not None and table.evaluate != NO_EVALUATION
+    if cell is None and needs_baseline and (continues or profile_file.untrained):
         untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
-        if untrained[0].evaluation.has_untrained_baseline:
+        if continues or untrained[0].evaluation.has_untrained_baseline:
             names, replicates = [*names, UNTRAINED_CELL], replicates + untrained
     seeds_declared = max(declared_cell.seeds or len(context.table.seeds) for declared_cell in cells)
     is_sweep = isinstance(document, SweepDocument)
@@ -141,7 +143,8 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
     if evaluation is not None and evaluation.needs_feature_maps and not encoder.spec.has_feature_maps:
         problem = f"evaluation '{cell.evaluation_name}' needs the feature maps of a plain ResNet"
         remedy = "use this encoder for linear evaluation, nearest neighbours, transfer or fine-tuning"
-        raise ConfigError(f"cell '{cell.name}': {problem}, which the encoder '{cell.imported}' lacks", remedy)
+        name = cell.imported or encoder.spec.architecture[0]
+        raise ConfigError(f"cell '{cell.name}': {problem}, which the encoder '{name}' lacks", remedy)
     seeds_vary_evaluation = context.table.seeds_of == "evaluation"
     if seeds_vary_evaluation and not hasattr(evaluation, "seed"):
         problem = f"evaluation '{cell.evaluation_name}' has no seed, but the table's seeds_of requires one"
@@ -155,7 +158,9 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
         if evaluation is None:
             final_run = _training_as_evaluation(subject, cell)
         else:
-            final_run, candidates = evaluation.runs_for(key, seed if seeds_vary_evaluation or cell.imported else 0)
+            final_run, candidates = evaluation.runs_for(
+                key, seed if seeds_vary_evaluation or subject.is_imported else 0
+            )
         yield CellReplicate(
             table=context.table.table,
             cell=cell.name,

@@ -65,6 +65,8 @@ class LayeredConfig:
         for name in key.split("."):
             if not isinstance(target, Mapping):
                 raise ConfigError(f"{where}: {key}: the value {target!r} has no keys")
+            if key == f"model.arguments.{name}" and name not in ("model", "arguments"):
+                break  # only timm knows which arguments a model has
             if name not in target:
                 meant = self.suggest(key)
                 problem = f"unknown key '{name}'; {meant}" if meant else unknown_name_message(name, target)

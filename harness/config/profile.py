@@ -16,6 +16,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS
 from harness.specs.kinds import EVALUATION_CONFIGS
+from harness.specs.pretraining_checks import ENCODER_NAMES
 
 PRECISION_VARIABLE = "HARNESS_PRECISION"
 SELECTABLE_PRECISIONS = ("bfloat16", "float16", "float32")
@@ -169,6 +170,8 @@ def apply_profile(
         value = config.get(key)
         if key == "data.dataset" and value in DATASETS and DATASETS[value].is_own:
             continue  # profiles replace the paper's datasets, but not a dataset of the user
+        if key == "model.encoder" and value not in ENCODER_NAMES:
+            continue  # nor a backbone of the user
         if value is not None or conversion.value is not None:
             config.set(key, _convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)
     return tuned

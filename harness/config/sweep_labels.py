@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from harness.config.backbone_settings import DEFINITION, ENCODER, WEIGHTS
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import CellReplicate
@@ -84,6 +85,8 @@ def read_row_values(
         # a setting that names a file, such as `data.views`, is not among the settings of the runs
         typed = {name: value for name, (value,) in declared[cell].grid.items()}
         values = {name: value_to_label(used[cell].get(name, typed.get(name))) for name in varied_settings(sweep)}
+        if ENCODER in typed and f"{DEFINITION}.kind" in used[cell]:  # two files may build networks of one class
+            values[ENCODER] = typed[ENCODER]
         rows[cell] = {
             METHOD_COLUMN: method if cell == source else sweep.labels.get(cell, method),
             **{
@@ -119,7 +122,9 @@ def name_rows(sweep: SweepFile, rows: Mapping[str, Mapping[str, SettingLabel]]) 
     `rows` is the result of `read_row_values`.
     """
     titles, beside = title_settings(sweep, varied_settings(sweep)), list_beside_cells(sweep)
-    names = {UNTRAINED_CELL: sweep.labels.get(UNTRAINED_CELL, "Untrained encoder")}
+    weights = sweep.set.get(WEIGHTS)
+    before = "Untrained encoder" if weights is None else f"Before: {read_description(str(weights)).title}"
+    names = {UNTRAINED_CELL: sweep.labels.get(UNTRAINED_CELL, before)}
     for cell, row in rows.items():
         is_named = cell in beside or cell in sweep.labels
         values = "" if is_named else describe_values({title: row[setting] for setting, title in titles.items()})

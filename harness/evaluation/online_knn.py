@@ -8,8 +8,8 @@ from dataclasses import replace
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.knn import KnnClassifier
+from harness.models.encoder import Encoder
 from harness.models.norm import copy_network
-from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
@@ -29,7 +29,7 @@ def max_online_images(spec: PretrainSpec) -> int:
 
 def build_online_knn(
     spec: PretrainSpec, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
-) -> Callable[[ResNet], dict[str, float]] | None:
+) -> Callable[[Encoder], dict[str, float]] | None:
     """Return a function that measures the held-out accuracies of an encoder during its pretraining.
 
     The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
@@ -41,7 +41,7 @@ def build_online_knn(
     most = max_online_images(spec)
     dataset = replace(dataset, rehearsal_images=min(dataset.rehearsal_images or most, most))
 
-    def accuracies(encoder: ResNet) -> dict[str, float]:
+    def accuracies(encoder: Encoder) -> dict[str, float]:
         copied, size = copy_network(encoder).float().eval(), spec.data.image_size
         extraction = Extraction(crop="224/256", precision=spec.precision)
         store = FeatureCache(None, copied, dataset, size, ranks, note, extraction)

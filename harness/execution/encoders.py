@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import hashlib
-
 import torch
 
-from harness.core.errors import DataError
-from harness.interop.conventions import EncoderConventions
-from harness.interop.infer_architecture import build_imported_encoder
-from harness.interop.library_encoders import build_library_encoder
+from harness.interop.backbones import IMPORT_AGAIN, build_backbone
 from harness.models.encoder import Encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
+from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec
 from harness.specs.imported import ImportedEncoderSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
-
-_IMPORT_AGAIN = "import it again with `harness import`"
 
 
 def load_encoder(runs: RunsFolder, key: str) -> Encoder:
@@ -30,7 +24,7 @@ def load_encoder(runs: RunsFolder, key: str) -> Encoder:
     encoder = build_encoder(runs, key)
     remedy = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again"
     if isinstance(spec, ImportedEncoderSpec):
-        remedy, sha256 = _IMPORT_AGAIN, spec.tensors_sha256
+        remedy, sha256 = IMPORT_AGAIN, spec.tensors_sha256
     else:  # evaluations take the digest of their encoder from this record, so the file must have these weights
         record = runs.read(key)
         sha256 = record.output if record is not None else ""
@@ -41,12 +35,5 @@ def load_encoder(runs: RunsFolder, key: str) -> Encoder:
 def build_encoder(runs: RunsFolder, key: str) -> Encoder:
     """Build the encoder of a run without loading its weights; this also works on the meta device."""
     spec = read_spec(runs, key, EncoderSpec)
-    if not isinstance(spec, ImportedEncoderSpec):
-        return ResNet(*spec.architecture)
-    if spec.has_feature_maps:
-        return build_imported_encoder(spec.encoder, spec.width, EncoderConventions.of(spec), spec.norm)
-    path = runs.attempt_folder(key) / spec.definition_file
-    definition = path.read_bytes() if path.is_file() else b""
-    if hashlib.sha256(definition).hexdigest() != spec.definition_sha256:
-        raise DataError(f"{path} is missing, or has changed since it was written", _IMPORT_AGAIN)
-    return build_library_encoder(spec, definition, path)
+    backbone = find_backbone(spec)
+    return ResNet(*spec.architecture) if backbone is None else build_backbone(backbone, runs)

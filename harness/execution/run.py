@@ -151,7 +151,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     """Pretrain an encoder and save it; return the final record."""
     knn = build_online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
-    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, knn, method_file)
+    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, knn, method_file, run.runs)
     if run.context.recomputes:
         enable_recomputation(task.state.networks)
     compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.compile_options)

@@ -13,15 +13,18 @@ import torch
 from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
+from harness.interop.backbones import define_backbone
 from harness.interop.conventions import EncoderConventions
 from harness.interop.import_options import ImportOptions
 from harness.interop.infer_architecture import ArchitectureMismatchError, build_imported_encoder, match_resnet
 from harness.interop.library_encoders import build_library_encoder, errors_of_network, wrap_network
 from harness.interop.library_models import LibraryModel, with_torchvision_names
 from harness.models.tensor_files import tensors_sha256
+from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import ImportedEncoderSpec
+from harness.tracking.runs_folder import RunsFolder
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096
 _SMALL_IMAGE_SIZE = 32  # enough to try a ResNet, which takes any size
@@ -168,14 +171,13 @@ def _choose_normalisation(
     return (None, None) if (mean, std) == (tuple(IMAGENET_MEAN), tuple(IMAGENET_STD)) else (mean, std)
 
 
-def copy_own_encoder(
-    spec: EncoderSpec, state: dict[str, Tensor], size: int | None, definition: bytes
-) -> CheckedEncoder:
+def copy_own_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | None, runs: RunsFolder) -> CheckedEncoder:
     """Return the encoder of one of our runs as an imported one."""
-    if not isinstance(spec, ImportedEncoderSpec):
-        encoder, width, norm = spec.architecture
-        sha256 = tensors_sha256(state)
-        spec = ImportedEncoderSpec(
-            kind="imported", encoder=encoder, width=width, padding="torch", tensors_sha256=sha256, norm=norm
-        )
-    return CheckedEncoder(spec, state, size, definition)
+    if backbone := find_backbone(spec):
+        imported, definition = define_backbone(backbone, runs)
+        return CheckedEncoder(replace(imported, tensors_sha256=tensors_sha256(state)), state, size, definition)
+    encoder, width, norm = spec.architecture
+    imported = ImportedEncoderSpec(
+        kind="imported", encoder=encoder, width=width, padding="torch", tensors_sha256=tensors_sha256(state), norm=norm
+    )
+    return CheckedEncoder(imported, state, size)

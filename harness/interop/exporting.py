@@ -14,11 +14,12 @@ from torch import Tensor
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
 from harness.data.augmentation.random_params import CENTRE_CROP_FRACTION
+from harness.interop.backbones import define_backbone
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
+from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec, Spec, subject_key
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
@@ -46,8 +47,6 @@ def export_encoder(
     if form != "safetensors" and not library_has_model(metadata, form):
         raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
     tensors = load_encoder_tensors(runs, key)
-    if "library" in metadata:
-        tensors = {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
     if form == "safetensors":
         path = out or Path(f"{metadata['encoder']}-{key}.safetensors")
         write_safetensors(path, tensors, metadata)
@@ -84,9 +83,12 @@ def _timm_config(metadata: Mapping[str, Any]) -> dict[str, Any]:
         "interpolation": "bicubic",
         "crop_pct": CENTRE_CROP_FRACTION[0] / CENTRE_CROP_FRACTION[1],
         "num_classes": 0,
-        "first_conv": "conv1",
-        "classifier": "fc",
     }
+    if "library" in metadata:
+        settings = json.loads(metadata["definition"])
+        model = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
+        return {**model, "num_classes": 0, "pretrained_cfg": prepared}
+    prepared |= {"first_conv": "conv1", "classifier": "fc"}
     return {"architecture": metadata["encoder"], "num_classes": 0, "pretrained_cfg": prepared}
 
 
@@ -103,11 +105,11 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
         raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_key(spec)}")
     encoder, width, norm = spec.architecture
     conventions, built_by = TORCH_CONVENTIONS, {}
-    if isinstance(spec, ImportedEncoderSpec):
-        conventions = EncoderConventions.of(spec)
-        if not spec.has_feature_maps:
-            definition = (runs.attempt_folder(key) / spec.definition_file).read_text(encoding="utf-8")
-            built_by = {"library": spec.library, "definition": definition}
+    if backbone := find_backbone(spec):
+        imported, definition = define_backbone(backbone, runs)
+        encoder, conventions = imported.encoder, EncoderConventions.of(imported)
+        if not imported.has_feature_maps:
+            built_by = {"library": imported.library, "definition": definition.decode()}
     normalised, record = conventions.inputs == "normalised", runs.read(key)
     return {
         "key": key,
@@ -139,11 +141,12 @@ def _conventions(metadata: Mapping[str, Any]) -> EncoderConventions:
 
 
 def load_encoder_tensors(runs: RunsFolder, key: str) -> dict[str, Tensor]:
-    """Return the weights of a run's encoder, with torchvision's parameter names."""
+    """Return the weights of a run's encoder, with the parameter names of torchvision or of its own library."""
     trained = runs.attempt_folder(key) / "encoder.safetensors"
     if not trained.exists():
         raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
-    return load_tensors(trained, f"run `harness retire {key} --reason damaged`, and the next sweep trains it again")
+    tensors = load_tensors(trained, f"run `harness retire {key} --reason damaged`, and the next sweep trains it again")
+    return {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
 
 
 def write_safetensors(path: Path, tensors: dict[str, Tensor], metadata: Mapping[str, Any]) -> None:

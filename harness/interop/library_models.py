@@ -113,22 +113,12 @@ def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], wo
 def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], word: str) -> LibraryModel:
     """Load tensors into the model that `config` describes, as timm's config.json does: `architecture`, `model_args`."""
     timm, architecture = importlib.import_module("timm"), str(config["architecture"])
-    if architecture not in timm.list_models():
-        raise ConfigError(
-            f"{word}: {unknown_name_message(architecture, ['those of timm'], 'architecture', timm.list_models())}"
-        )
     with errors_of_network(word):
         prepared, arguments = config.get("pretrained_cfg", config), dict(config.get("model_args") or {})
-        if loading := next(filter(_TIMM_LOADING.fullmatch, arguments), None):
-            raise ConfigError(f"{word}: its model_args set {loading}, which would read another file; refused")
         size = prepared.get("input_size", [None])[-1]
         if prepared.get("fixed_input_size") and size:
             arguments.setdefault("img_size", size)
-        settings = {"architecture": architecture, "arguments": arguments}
-        with torch.device("meta"):
-            classes = type(build_timm_network(settings)).__mro__
-        accepted = {name for one in classes for name in inspect.signature(one).parameters}
-        arguments |= {name: value for name, value in _ANY_IMAGE_SIZE.items() if name in accepted}
+        settings = complete_timm_settings(architecture, arguments, word)
         network: Any = build_timm_network(settings)
         wanted = network.state_dict().keys()
         rename = getattr(inspect.getmodule(timm.models.model_entrypoint(architecture)), "checkpoint_filter_fn", None)
@@ -148,6 +138,26 @@ def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], wo
         raise ConfigError(f"{word} has the tensor {unused[0]}, for which {architecture} has no place")
     definition = json.dumps(settings, sort_keys=True).encode()
     return LibraryModel("timm", architecture, network, definition, size, prepared.get("mean"), prepared.get("std"))
+
+
+def complete_timm_settings(
+    architecture: str, arguments: Mapping[str, Any], word: str, image_size: int = 0
+) -> dict[str, Any]:
+    """Return the settings with which timm builds a model that takes images of any size, and reads no file.
+
+    With `image_size`, a model whose tensors depend on the size of its images is built for this size.
+    """
+    known = importlib.import_module("timm").list_models()
+    if architecture not in known:
+        raise ConfigError(f"{word}: {unknown_name_message(architecture, ['those of timm'], 'architecture', known)}")
+    if loading := next(filter(_TIMM_LOADING.fullmatch, arguments), None):
+        raise ConfigError(f"{word}: its model_args set {loading}, which would read another file; refused")
+    with torch.device("meta"):
+        classes = type(build_timm_network({"architecture": architecture, "arguments": arguments})).__mro__
+    accepted = {name for one in classes for name in inspect.signature(one).parameters}
+    sizes = _ANY_IMAGE_SIZE | ({"img_size": image_size} if image_size and "img_size" not in arguments else {})
+    added = {name: value for name, value in sizes.items() if name in accepted}
+    return {"architecture": architecture, "arguments": {**arguments, **added}}
 
 
 def _is_recomputed(name: str, network: nn.Module) -> bool:

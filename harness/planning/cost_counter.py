@@ -6,15 +6,18 @@ Networks are built on torch's meta device, which computes only the shapes of ten
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 
 import torch
 from torch import Tensor, nn
 
 from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.from_dict import from_dict
 from harness.core.redaction import escape_controls
 from harness.evaluation.depth import decoder_filters
 from harness.execution.encoders import build_encoder
+from harness.interop.backbones import build_backbone, check_arguments
 from harness.interop.infer_architecture import build_imported_encoder
 from harness.models import pass_cost
 from harness.models.encoder import Encoder
@@ -22,8 +25,11 @@ from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
 from harness.models.foreign_norm import find_training_obstacle
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet
+from harness.specs.backbone import Backbone
 from harness.specs.costs import DenseNetworkCost, EncoderCost
+from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import read_spec
 
 VOC_CLASSES = 20  # without the background; other numbers of classes hardly change the cost
 
@@ -42,12 +48,14 @@ def count_encoder(runs: RunsFolder, name: str, size: int) -> EncoderCost:
     except Exception as error:
         reason = escape_controls(first_line(error))
         problem = f"the encoder {name} cannot be computed for images of {size} px ({reason})"
-        raise ConfigError(problem, "choose another size with `--set evaluate.data.image_size=N`") from error
+        raise ConfigError(
+            problem, "choose another size with `--set evaluate.data.image_size=N`, or data.image_size for a pretraining"
+        ) from error
 
 
 def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> EncoderCost:
     with torch.device(device), torch.random.fork_rng(devices=[]):
-        encoder, image_shape = _build_named_encoder(runs, name), (3, size, size)
+        encoder, image_shape = _build_named_encoder(runs, name, size), (3, size, size)
         kept = pass_cost.count_activation_bytes(encoder, image_shape, device=device)
         recomputed = pass_cost.count_recomputation_bytes(encoder, image_shape) if isinstance(encoder, ResNet) else kept
         return EncoderCost(
@@ -66,7 +74,7 @@ def count_dense_network(runs: RunsFolder, name: str, task: str, height: int, wid
     """Return the cost of the network for `segmentation`, `depth` or `detection` that contains a ResNet."""
     size, region = f"{height}x{width}", 0
     with torch.device("meta"):
-        encoder = _build_named_encoder(runs, name)
+        encoder = _build_named_encoder(runs, name, height)
         assert isinstance(encoder, ResNet), "tables refuse dense tasks for encoders without feature maps"
         network: nn.Module
         if task == "segmentation":
@@ -83,15 +91,29 @@ def count_dense_network(runs: RunsFolder, name: str, task: str, height: int, wid
     return DenseNetworkCost(parameters=_count_parameters(network), multiply_adds={size: forward}, region=region)
 
 
-def _build_named_encoder(runs: RunsFolder, name: str) -> Encoder:
-    """Build a ResNet from its name and width, or another library's encoder from the run whose key is in its name."""
+def _build_named_encoder(runs: RunsFolder, name: str, size: int) -> Encoder:
+    """Build a ResNet from its name and width, a backbone from the JSON in its name, or an import from its key."""
+    _, has_settings, rest = name.partition(' {"')
+    if has_settings:
+        settings = json.loads(has_settings + rest)
+        if imported := settings.get("imported"):
+            _check_import_exists(runs, imported, name)
+            settings["imported"] = to_json_value(read_spec(runs, imported))
+        backbone = from_dict(Backbone, settings)
+        network = build_backbone(backbone, runs)
+        check_arguments(backbone, network, runs, size)
+        return network
     _, is_foreign, key = name.rpartition("@")
     if not is_foreign:
         encoder, _, width = name.rpartition("_x")
         return build_imported_encoder(encoder, int(width))
+    _check_import_exists(runs, key, name)
+    return build_encoder(runs, key)
+
+
+def _check_import_exists(runs: RunsFolder, key: str, name: str) -> None:
     if not runs.run_folder(key).is_dir():
         raise ConfigError(f"the imported encoder {name} is not in {runs.path}", "import it again with `harness import`")
-    return build_encoder(runs, key)
 
 
 def _count_parameters(network: nn.Module) -> int:

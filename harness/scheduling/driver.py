@@ -28,6 +28,7 @@ from harness.scheduling.nodes import exclude_node, usable_nodes
 from harness.scheduling.ray_cluster import connect_and_check_nodes
 from harness.scheduling.rehearsal import assign_images, describe_duration
 from harness.scheduling.versions import package_versions
+from harness.specs.backbone import find_import_key
 from harness.specs.base import subject_key
 from harness.tracking.attempt import end_dead_attempt
 from harness.tracking.git_commit import current_commit
@@ -253,8 +254,8 @@ def _satisfied_dependencies(plan: Plan) -> set[str]:
 def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
-        key = subject_key(run.spec) or ""
-        imported = key in plan.subjects and plan.subjects[key].is_imported
-        if imported and not (runs.attempt_folder(key) / "encoder.safetensors").exists():
+        encoder = plan.subjects.get(subject_key(run.spec) or run.key)
+        key = None if encoder is None else find_import_key(encoder)
+        if key and not (runs.attempt_folder(key) / "encoder.safetensors").exists():
             remedy = "import its file again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")

@@ -12,16 +12,19 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, ClassVar, Literal, Self
 
-from harness.specs.base import EncoderSpec, NormType, Precision, RunSpec, Spec, neutral
+from harness.specs.backbone import TIMM_PREFIX, Arguments, Backbone, TrainableEncoderSpec
+from harness.specs.base import NormType, Precision, RunSpec, Spec, neutral
 from harness.specs.costs import (
     ACTIVATION_FRACTIONS,
     PARAMETER_BYTES,
     CostTable,
     Workload,
     WorkloadShape,
+    check_trainable,
     undo_bytes,
 )
 from harness.specs.datasets import DATASETS
+from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.own_method import MethodSource
 from harness.specs.views import ViewPair
 
@@ -74,7 +77,12 @@ class ModelSpec:
             and 0 in the released code, whose README mentions the difference.
         target_start: the initial weights of a target network: a `copy` of the online network's, as in the paper's
             pseudo-code, or `random` ones of its own, as in the released code.
-        encoder: the architecture of the encoder, such as `resnet50`.
+        encoder: the architecture of the encoder: one of our ResNets such as `resnet50`, a model of timm such as
+            `timm/vit_small_patch16_224`, a Python file, or any other encoder, whose weights are not used.
+        weights: the encoder from whose weights the training continues, such as `timm/resnet50.tv_in1k` or a file; it
+            implies the architecture. None for random weights.
+        arguments: the arguments with which timm builds the encoder, by name, such as `drop_path_rate`.
+        definition: the identity of the imported encoder that `encoder` names, which is filled in automatically.
         width: a factor on the number of channels in the encoder.
         projector: the widths of the projector's layers; the last is the size of a projection.
         predictor: the widths of the predictor's layers; None if no predictor is trained.
@@ -91,6 +99,9 @@ class ModelSpec:
     initial_scale: float = neutral(1.0)
     residual_scale: float = neutral(1.0)
     target_start: Literal["copy", "random"] = neutral("copy")
+    weights: ImportedEncoderSpec | None = neutral(None)
+    arguments: Arguments = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+    definition: ImportedEncoderSpec | None = neutral(None)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -198,7 +209,7 @@ class ScheduleSpec:
 
 
 @dataclass(frozen=True, kw_only=True)
-class PretrainSpec(EncoderSpec, RunSpec):
+class PretrainSpec(TrainableEncoderSpec, RunSpec):
     """The complete settings of a pretraining.
 
     Attributes:
@@ -245,6 +256,15 @@ class PretrainSpec(EncoderSpec, RunSpec):
     @property
     def architecture(self) -> tuple[str, int, NormType]:
         return self.model.encoder, self.model.width, self.model.norm
+
+    def describe_backbone(self) -> Backbone | None:
+        model = self.model
+        if imported := model.weights or model.definition:
+            return Backbone(imported=imported, continues=model.weights is not None, arguments=model.arguments)
+        if not model.encoder.startswith(TIMM_PREFIX):
+            return None
+        name = model.encoder.removeprefix(TIMM_PREFIX)
+        return Backbone(timm_name=name, image_size=self.data.image_size, arguments=model.arguments)
 
     @property
     def update_batch(self) -> int:
@@ -312,6 +332,7 @@ class PretrainSpec(EncoderSpec, RunSpec):
     def _parameters(self, costs: CostTable) -> tuple[int, int]:
         """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""
         encoder = costs.encoder_cost(self._workload_shape())[0]
+        check_trainable(f"the encoder {self.model.encoder}", encoder.obstacle)
         projector = _mlp_parameters((encoder.features, *self.model.projector))
         head = _mlp_parameters((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
         if self.objective.name == "supervised":

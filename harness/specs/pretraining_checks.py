@@ -7,6 +7,7 @@ import math
 from typing import Any
 
 from harness.core.from_dict import StructureError, unknown_name_message
+from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.checks import check_view, check_within
 from harness.specs.datasets import DATASETS
 from harness.specs.own_method import METHOD_SETTINGS_KEY, range_limits
@@ -15,13 +16,14 @@ from harness.specs.pretraining import USUAL_EXCLUSIONS, ObjectiveSpec, Optimizer
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented
 # the names of ENCODERS in harness/models/resnet.py, which cannot be imported without torch
 ENCODER_NAMES = ("resnet_tiny", "resnet18", "resnet18_cifar", *(f"resnet{depth}" for depth in (34, 50, 101, 152, 200)))
+# a backbone brings its own initial weights, so these settings of the model can have no other values
+BACKBONE_INITIALISATION = {"initial_scale": 1.0, "residual_scale": 1.0, "target_start": "copy"}
 
 
 def check_pretrain(spec: PretrainSpec) -> None:
     """Raise StructureError, with the key of the setting, if a setting is invalid or contradicts another one."""
-    if spec.model.encoder not in ENCODER_NAMES:
-        raise StructureError("model.encoder", unknown_name_message(spec.model.encoder, ENCODER_NAMES, "encoder"))
-    if not 1 <= spec.model.width <= MAX_WIDTH:
+    _check_encoder(spec)
+    if spec.describe_backbone() is None and not 1 <= spec.model.width <= MAX_WIDTH:
         raise StructureError("model.width", f"must be 1 to {MAX_WIDTH}, not {spec.model.width}")
     check_view(spec.data.views.first, "data.views.first")
     check_view(spec.data.views.second, "data.views.second")
@@ -35,6 +37,22 @@ def check_pretrain(spec: PretrainSpec) -> None:
         _check_bounds(spec.objective)
     _check_optimizer(spec.optimizer)
     _check_schedule(spec.schedule)
+
+
+def _check_encoder(spec: PretrainSpec) -> None:
+    model, backbone = spec.model, spec.describe_backbone()
+    if backbone is None and model.encoder not in ENCODER_NAMES:
+        others = (f"{TIMM_PREFIX}{model.encoder}",) if "resnet" not in model.encoder else ()
+        raise StructureError("model.encoder", unknown_name_message(model.encoder, ENCODER_NAMES, "encoder", others))
+    if model.arguments and (backbone is None or (backbone.imported and backbone.imported.library != "timm")):
+        problem = f"only the models that timm builds take arguments, and {model.encoder} is not built by timm"
+        raise StructureError(f"model.arguments.{next(iter(model.arguments))}", problem)
+    if backbone is None:
+        return
+    width = backbone.imported.width if backbone.imported else 1
+    for name, usual in {"width": width, **BACKBONE_INITIALISATION}.items():
+        if getattr(model, name) != usual:
+            raise StructureError(f"model.{name}", f"applies only to our ResNets with random weights; set it to {usual}")
 
 
 def _check_objective(spec: PretrainSpec) -> None:

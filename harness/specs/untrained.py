@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from harness.specs.base import EncoderSpec, NormType
+from harness.specs.backbone import Backbone, TrainableEncoderSpec
+from harness.specs.base import NormType, neutral
 
 
 @dataclass(frozen=True, kw_only=True)
-class UntrainedEncoderSpec(EncoderSpec):
+class UntrainedEncoderSpec(TrainableEncoderSpec):
     """An encoder with random initial weights, which is not trained.
 
     Tables show the result of an untrained encoder for comparison.
@@ -20,6 +21,10 @@ class UntrainedEncoderSpec(EncoderSpec):
     width: int
     norm: NormType
     seed: int
+    backbone: Backbone | None = neutral(None)
+
+    def describe_backbone(self) -> Backbone | None:
+        return self.backbone
 
     @property
     def architecture(self) -> tuple[str, int, NormType]:

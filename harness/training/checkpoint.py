@@ -12,7 +12,7 @@ from typing import Any, BinaryIO
 import torch
 
 from harness.core.atomic_write import write_durably
-from harness.models.resnet import ResNet
+from harness.models.encoder import Encoder
 from harness.models.tensor_files import save_tensors
 
 KEPT_CHECKPOINTS = 2
@@ -107,6 +107,6 @@ def _verify(path: Path) -> None:
         raise zipfile.BadZipFile(f"{damaged} has changed since it was written")
 
 
-def save_encoder(path: Path, encoder: ResNet) -> None:
+def save_encoder(path: Path, encoder: Encoder) -> None:
     """Save an encoder's weights and running statistics under the names that torchvision gives them."""
     save_tensors(path, encoder.state_dict())

@@ -25,7 +25,7 @@ class OnlineClassifier:
         encoder, ranks = pretraining.method.encoder, pretraining.ranks
         self.layer = nn.Linear(encoder.features, classes)
         initialise_weights(self.layer)
-        method = Supervised(self.layer, classes).to(ranks.device, encoder.conv1.weight.dtype)
+        method = Supervised(self.layer, classes).to(ranks.device, next(encoder.parameters()).dtype)
         optimizer = replace(optimizer, no_decay=(USUAL_EXCLUSIONS,))  # patterns name the pretraining's parameters
         self.state = TrainingState(method, optimizer, pretraining.learning_rate, pretraining.total, "float32", ranks)
         self._correct = torch.zeros(1, device=ranks.device)

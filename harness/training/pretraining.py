@@ -12,10 +12,12 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
+from harness.interop.backbones import build_initial_backbone
 from harness.methods.base import Outputs
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.runs_folder import RunsFolder
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
@@ -23,6 +25,7 @@ from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
 from harness.training.online_classifier import OnlineClassifier
 from harness.training.precision import parameter_dtype
+from harness.training.random_layers import seed_random_layers
 from harness.training.schedules import peak_learning_rate, total_updates, warmup_and_decay
 from harness.training.state import TrainingState
 from harness.training.step import train_step
@@ -36,9 +39,17 @@ RESULT_METRICS = ("loss", "train_top1", "spread", "effective_rank", "projection_
 
 
 def build_pretraining_state(
-    spec: PretrainSpec, images: int, classes: int, ranks: Ranks, method_file: Path | None = None
+    spec: PretrainSpec,
+    images: int,
+    classes: int,
+    ranks: Ranks,
+    method_file: Path | None = None,
+    runs: RunsFolder | None = None,
 ) -> TrainingState:
-    """Create the initial state for a dataset of this size, which for a given seed is equal in all processes."""
+    """Create the initial state for a dataset of this size, which for a given seed is equal in all processes.
+
+    `runs` holds the import that the spec names as its backbone, if any.
+    """
     schedule, optimizer = spec.schedule, spec.optimizer
     total = total_updates(schedule.epochs, images, schedule.update_batch)
     if total < 1:
@@ -52,7 +63,9 @@ def build_pretraining_state(
         decay=schedule.decay,
     )
     torch.manual_seed(spec.seed)
-    method = build_method(spec, classes, method_file).to(ranks.device, parameter_dtype(spec.precision))
+    backbone = spec.describe_backbone()
+    encoder = None if backbone is None else build_initial_backbone(backbone, runs)
+    method = build_method(spec, classes, method_file, encoder).to(ranks.device, parameter_dtype(spec.precision))
     return TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
 
 
@@ -74,10 +87,11 @@ class Pretraining:
         online_classifier: bool = False,
         online_knn: Callable[[Encoder], dict[str, float]] | None = None,
         method_file: Path | None = None,
+        runs: RunsFolder | None = None,
     ) -> None:
         self.spec, self.ranks = spec, ranks
         images = len(dataset.image_numbers(spec.training_split))
-        self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file)
+        self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file, runs)
         self.total, method = self.state.total, self.state.method
         self._feed = ViewFeed(spec, (spec.data.views.first, spec.data.views.second)[: method.views], dataset, ranks)
         self._first_updates = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, method)
@@ -96,6 +110,7 @@ class Pretraining:
         return self._feed.batches(first, self.total)
 
     def update(self, step: int, batch: TrainingBatch) -> None:
+        self._seed_random_layers(step)
         groups = batch.labelled_groups() if self.state.method.uses_labels else batch.groups
         self._last = loss, outputs = train_step(self.state, groups)
         if self._classifier is not None:
@@ -116,7 +131,12 @@ class Pretraining:
         views = noise_images(shape, number, device, parameter_dtype(self.spec.precision))
         labels = [torch.arange(plan.microbatch, device=device) % 2] if method.uses_labels else []
         state.step = self.total // 2 + number
+        self._seed_random_layers(state.step)
         return train_step(state, [(*group, *labels) for group in zip(*views, strict=True)])[0]
+
+    def _seed_random_layers(self, step: int) -> None:
+        if self.state.may_skip_layers:  # our own networks draw no random numbers, and seeding takes the host's time
+            seed_random_layers(self.spec.seed, step, self.ranks.plan.rank)
 
     def stalled_ms(self) -> float | None:
         return self._feed.stalled_ms()

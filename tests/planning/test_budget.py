@@ -21,10 +21,9 @@ from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, r
 from harness.planning.disk_space import kept_disk_bytes
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
-from harness.specs.base import Spec
+from harness.specs.base import EncoderSpec, Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.imported import ImportedEncoderSpec
-from harness.specs.pretraining import EncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record

@@ -56,6 +56,12 @@ IMAGE_SIZE = 32
 def build_encoder():
     return nn.Sequential(nn.Conv2d(3, 12, 3, 2), nn.BatchNorm2d(12), nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten())
 """
+# the settings of a sweep for a ViT that is small enough for tests, and has dropout and stochastic depth
+TINY_VIT = (
+    "model.encoder=timm/vit_tiny_patch16_224",
+    *(f"model.arguments.{one}" for one in ("patch_size=4", "embed_dim=12", "depth=2", "num_heads=2")),
+    *(f"model.arguments.{one}" for one in ("drop_path_rate=0.5", "proj_drop_rate=0.1")),
+)
 
 
 def write_timm_folder(folder: Path, family: str, seed: int = 0) -> nn.Module:

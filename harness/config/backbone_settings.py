@@ -1,0 +1,73 @@
+"""Replace the names in `model.encoder` and `model.weights` by the content of the imports that they name."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from harness.config.cells import SettingChange
+from harness.config.encoder_descriptions import read_description
+from harness.config.experiment_files import experiment_file_names
+from harness.config.layered_config import LayeredConfig
+from harness.core.errors import ConfigError
+from harness.specs.backbone import TIMM_PREFIX
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NAMES
+from harness.specs.run_key import to_json_value
+
+ENCODER, WEIGHTS, DEFINITION = "model.encoder", "model.weights", "model.definition"
+# stands before the name of an import that is also the name of one of our ResNets, as that of a file resnet18.py is
+IMPORT_PREFIX = "imported/"
+
+
+def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]) -> LayeredConfig:
+    """Return a recipe whose backbone is identified by content; `changes` are the values that its cell has named."""
+    if not (config.has(ENCODER) and config.has(WEIGHTS)):  # the later check of all settings reports this
+        return config
+    word, weights = config.get(ENCODER), config.get(WEIGHTS)
+    if weights is None and word in ENCODER_NAMES:
+        return config
+    config = config.copy()
+    for name, usual in BACKBONE_INITIALISATION.items():  # a recipe or profile chooses these for our ResNets
+        if f"model.{name}" not in changes:
+            config.set(f"model.{name}", usual, config.where(ENCODER))
+    if weights is not None:
+        setting, where = WEIGHTS, config.where(WEIGHTS)
+        imported = read_description(str(weights), where).spec
+    elif (named := _read_named_import(word)) is not None:
+        setting, where, imported = DEFINITION, config.where(ENCODER), named
+    else:
+        if isinstance(word, str) and word.startswith(TIMM_PREFIX):  # what follows the dot only names weights
+            config.set(ENCODER, word.partition(".")[0], config.where(ENCODER))
+        return config
+    config.set(setting, to_json_value(imported), where)
+    _imply_architecture(config, changes, imported, str(weights or word), where)
+    return config
+
+
+def _imply_architecture(
+    config: LayeredConfig, changes: Mapping[str, SettingChange], imported: ImportedEncoderSpec, word: str, where: str
+) -> None:
+    """Give a recipe the architecture of an import; raise ConfigError if its cell has named another one."""
+    implied: dict[str, object] = {ENCODER: imported.encoder, "model.width": imported.width}
+    if imported.has_feature_maps:
+        implied["model.norm"] = imported.norm
+    for name, value in implied.items():
+        if name in changes and not _agrees(changes[name].value, value, imported):
+            problem = f"{changes[name].value} does not fit {word}, whose {name.partition('.')[2]} is {value}"
+            raise ConfigError(f"{changes[name].where}: {name}: {problem}", f"leave out {name}")
+        config.set(name, value, where)
+
+
+def _read_named_import(word: object) -> ImportedEncoderSpec | None:
+    """Return the import that a value of `model.encoder` names; None if it names none."""
+    name = str(word).removeprefix(IMPORT_PREFIX)
+    return (
+        read_description(name).spec if word not in ENCODER_NAMES and name in experiment_file_names("imported") else None
+    )
+
+
+def _agrees(named: object, implied: object, imported: ImportedEncoderSpec) -> bool:
+    """Return whether a named architecture, width or norm is that of an import."""
+    if other := _read_named_import(named):
+        return (other.architecture, other.definition_sha256) == (imported.architecture, imported.definition_sha256)
+    return str(implied) == str(named).removeprefix(TIMM_PREFIX).partition(".")[0]

@@ -1,0 +1,100 @@
+"""Build the backbone of a pretraining, with random weights or with those of an import."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import torch
+
+from harness.core.errors import ConfigError, DataError
+from harness.interop.conventions import EncoderConventions
+from harness.interop.hub import forbid_fetching
+from harness.interop.infer_architecture import build_imported_encoder
+from harness.interop.library_encoders import build_library_encoder, build_timm_network, errors_of_network
+from harness.interop.library_models import complete_timm_settings
+from harness.models.encoder import Encoder
+from harness.models.foreign_norm import adopt_batch_norms
+from harness.models.tensor_files import load_tensors
+from harness.specs.backbone import TIMM_PREFIX, Backbone
+from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.run_key import run_key
+from harness.tracking.runs_folder import RunsFolder
+
+IMPORT_AGAIN = "import it again with `harness import`"
+
+
+def build_initial_backbone(backbone: Backbone, runs: RunsFolder | None) -> Encoder:
+    """Return a backbone as its pretraining begins: with its first weights, and with our batch norms."""
+    encoder = build_backbone(backbone, runs)
+    if backbone.continues:
+        assert backbone.imported is not None, "only an import has weights"
+        path = _import_folder(backbone.imported, runs) / "encoder.safetensors"
+        if not path.is_file():
+            raise DataError(f"{path}, which model.weights names, is missing", IMPORT_AGAIN)
+        encoder.load_state_dict(load_tensors(path, IMPORT_AGAIN, backbone.imported.tensors_sha256))
+    adopt_batch_norms(encoder)
+    return encoder
+
+
+def build_backbone(backbone: Backbone, runs: RunsFolder | None) -> Encoder:
+    """Build a backbone with random weights, also on the meta device; only an import needs `runs`."""
+    spec, definition = define_backbone(backbone, runs)
+    if spec.has_feature_maps:
+        return build_imported_encoder(spec.encoder, spec.width, EncoderConventions.of(spec), spec.norm)
+    folder = _import_folder(backbone.imported, runs) if backbone.imported else Path()
+    return build_library_encoder(spec, definition, folder / spec.definition_file)
+
+
+def define_backbone(backbone: Backbone, runs: RunsFolder | None) -> tuple[ImportedEncoderSpec, bytes]:
+    """Return the spec that an import of a backbone has, except for its tensors, and the definition of its network."""
+    spec = backbone.imported
+    if spec is None:
+        name = backbone.timm_name
+        spec = ImportedEncoderSpec(
+            kind="imported", encoder=name, width=1, padding="torch", tensors_sha256="", library="timm"
+        )
+        arguments = dict(backbone.arguments)
+    elif spec.has_feature_maps:
+        return spec, b""
+    else:
+        path = _import_folder(spec, runs) / spec.definition_file
+        definition = path.read_bytes() if path.is_file() else b""
+        if hashlib.sha256(definition).hexdigest() != spec.definition_sha256:
+            raise DataError(f"{path} is missing, or has changed since it was written", IMPORT_AGAIN)
+        if not backbone.arguments:
+            return spec, definition
+        stored = json.loads(definition)
+        name, arguments = stored["architecture"], stored["arguments"] | backbone.arguments
+    word = f"{TIMM_PREFIX}{name}"
+    with errors_of_network(word, "check model.arguments"), forbid_fetching(), torch.random.fork_rng(devices=[]):
+        settings = complete_timm_settings(name, arguments, word, backbone.image_size)
+        with torch.device("meta"):
+            network = build_timm_network(settings)
+    features = getattr(network, "head_hidden_size", network.num_features)
+    assert isinstance(features, int), "every model of timm tells the size of its features"
+    definition = json.dumps(settings, sort_keys=True).encode()
+    return replace(spec, features=features, definition_sha256=hashlib.sha256(definition).hexdigest()), definition
+
+
+def check_arguments(backbone: Backbone, encoder: Encoder, runs: RunsFolder, size: int) -> None:
+    """Raise ConfigError if the arguments of a built backbone do not fit its weights, or keep it from pooling."""
+    if backbone.continues:
+        original = build_backbone(replace(backbone, arguments={}), runs)
+        given, needed = ({name: x.shape for name, x in one.state_dict().items()} for one in (original, encoder))
+        if differing := [name for name in given | needed if given.get(name) != needed.get(name)]:
+            problem = f"model.weights do not fit the network that model.arguments describe ({differing[0]} differs)"
+            raise ConfigError(problem, "leave out the arguments that change its tensors")
+    with torch.no_grad():
+        shape = tuple(encoder.eval()(torch.zeros(2, 3, size, size)).shape)
+    encoder.train()
+    if shape != (2, encoder.features):
+        problem = f"the encoder returns the shape {shape} for 2 images, not {encoder.features} features for each"
+        raise ConfigError(problem, "check model.arguments")
+
+
+def _import_folder(spec: ImportedEncoderSpec, runs: RunsFolder | None) -> Path:
+    assert runs is not None, "an import is read from the folder of its run"
+    return runs.attempt_folder(run_key(spec))
