@@ -32,7 +32,7 @@ from harness.planning.site import Site, read_site
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
 from harness.tracking.git_commit import current_commit
-from harness.tracking.results import Results
+from harness.tracking.results import Results, ResultsWithoutFiles
 from harness.tracking.results_file import write_results_file
 
 ALL_RESULTS = "results"
@@ -139,7 +139,7 @@ def _stage_sweep(table: Table, sweep: ExpandedTable, results: Results, staged: P
     """Add the table, figure and page of a sweep to a publication; return False if other files have their names."""
     with TemporaryDirectory() as folder:
         tables = write_table(table, Path(folder))
-        *figures, page = write_sweep_figure_and_page(table, sweep, results, {}, Path(folder))
+        *figures, page = write_sweep_figure_and_page(table, sweep, ResultsWithoutFiles(results), {}, Path(folder))
         files = {path.name: path.read_bytes() for path in (*tables, *figures)}
         files[f"{sweep.name}.html"] = page.read_bytes()
     for name, content in files.items():

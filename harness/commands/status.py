@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Sequence
+from dataclasses import asdict
 
 from harness.commands.arguments import (
     NAMES_HELP,
@@ -62,6 +63,7 @@ def status(
                     "share": line.fraction_done,
                     "eta_s": line.eta_s,
                     "phase": line.phase,
+                    "diagnosis": line.diagnosis and asdict(line.diagnosis),
                 }
                 for line in board
             ]

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.from_dict import from_dict
+from harness.specs.diagnosis import Diagnosis
 
 
 @dataclass(frozen=True)
@@ -32,6 +33,7 @@ class RunProgress:
         share: the finished part of all work, in a run that also passes over images; `done` and `total` count updates.
         left_s: the seconds that such a run still needs for all its phases; None until its speed is known.
         phase: the pass over images at which the run is; None while it makes updates.
+        diagnosis: whether a pretraining is learning; None before its first report, and for other runs.
 
     """
 
@@ -47,6 +49,7 @@ class RunProgress:
     share: float | None = None
     left_s: float | None = None
     phase: PhaseProgress | None = None
+    diagnosis: Diagnosis | None = None
 
 
 def read_progress(folder: Path) -> RunProgress | None:

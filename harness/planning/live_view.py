@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 
 from rich.console import Console, Group, RenderableType
@@ -14,7 +14,7 @@ from rich.text import Text
 
 from harness.core.units import format_duration
 from harness.planning.plan import Plan
-from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, run_title
+from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, name_runs, run_title
 from harness.planning.remaining_time import RemainingTime
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
@@ -33,10 +33,18 @@ def render_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s:
             speed = f"{snapshot.progress.updates_per_s:.1f}" if snapshot.progress and not snapshot.phase else "-"
             loss = "" if snapshot.loss is None else f"{snapshot.loss:.4g}"
             eta = "" if snapshot.eta_s is None else format_duration(snapshot.eta_s)
-            table.add_row(
-                run_title(snapshot.run), f"{snapshot.fraction_done:.0%}", loss, speed, eta, _describe_phase(snapshot)
-            )
-    return Group(table, Text(describe_progress(snapshots, elapsed_s, remaining_s)))
+            remark = _describe_phase(snapshot) or (snapshot.diagnosis.describe() if snapshot.diagnosis else "")
+            table.add_row(run_title(snapshot.run), f"{snapshot.fraction_done:.0%}", loss, speed, eta, remark)
+    lines = [*_describe_bad_ends(snapshots), describe_progress(snapshots, elapsed_s, remaining_s)]
+    return Group(table, *map(Text, lines))
+
+
+def _describe_bad_ends(snapshots: list[RunSnapshot]) -> Iterator[str]:
+    """Name the pretrainings that have ended collapsed or diverged, which the table of running runs no longer shows."""
+    ended = [(one.run, one.diagnosis.state) for one in snapshots if one.status in FINISHED_STATES and one.diagnosis]
+    for bad_state in ("collapsed", "diverged"):
+        if runs := [run for run, state in ended if state == bad_state]:
+            yield f"{bad_state}: {name_runs(runs)}"
 
 
 def summarize_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s: float | None) -> str:
@@ -45,6 +53,7 @@ def summarize_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining
         f"{run_title(snapshot.run)} at {snapshot.fraction_done:.0%}"
         + ("" if snapshot.phase is None else f", {_describe_phase(snapshot)}")
         + ("" if snapshot.loss is None else f", loss {snapshot.loss:.4g}")
+        + ("" if snapshot.diagnosis is None else f", {snapshot.diagnosis.describe()}")
         for snapshot in snapshots
         if snapshot.status == "running"
     ]

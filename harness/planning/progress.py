@@ -11,6 +11,7 @@ from harness.core.redaction import escape_controls
 from harness.core.units import format_duration, format_time_left
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.planning.plan import Plan, PlannedRun, read_status
+from harness.specs.diagnosis import Diagnosis
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
 
@@ -53,6 +54,13 @@ class RunSnapshot:
         return self.progress.loss if self.progress else None
 
     @property
+    def diagnosis(self) -> Diagnosis | None:
+        """Return whether a pretraining is learning; None for other runs, and if its progress does not count."""
+        if self.status == "diverged" and self.run.spec.is_pretraining:
+            return Diagnosis("diverged")
+        return self.progress.diagnosis if self.progress and self.status in ("running", "done") else None
+
+    @property
     def phase(self) -> str | None:
         """Return at which images a running evaluation is, such as `features of train: 512 of 2,525 images`."""
         phase = self.progress.phase if self.progress and self.status == "running" else None
@@ -63,12 +71,15 @@ class RunSnapshot:
         return f"{escape_controls(phase.name)}: {so_far} {phase.total:,} images"
 
     def describe(self) -> str:
-        """Return the run's title and, while it is running, its phase, loss and remaining time, if known."""
+        """Return the run's title and, while it is running, its phase, loss, diagnosis and remaining time."""
         parts = [run_title(self.run)]
         if self.status == "running":
             parts += [] if self.phase is None else [self.phase]
             parts += [] if self.loss is None else [f"loss {self.loss:.4g}"]
+            parts += [] if self.diagnosis is None else [self.diagnosis.describe()]
             parts += [] if self.eta_s is None else [format_time_left(self.eta_s)]
+        elif self.diagnosis and self.diagnosis.state == "collapsed":
+            parts.append(self.diagnosis.describe())
         return ", ".join(parts)
 
 

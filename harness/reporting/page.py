@@ -19,6 +19,7 @@ from markupsafe import Markup
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
 from harness.reporting.claims.judge import Judgement
+from harness.reporting.learning import SHOWN_METRICS, summarize_learning, summarize_own_pretrainings
 from harness.reporting.page_curves import collect_curves
 from harness.reporting.page_outline import find_best_number, outline_page
 from harness.reporting.provenance import collect_provenance
@@ -34,6 +35,8 @@ from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
 TEMPLATE_FOLDER = Path(__file__).parent / "templates"
+MAX_PICTURES = 8  # a picture adds about 100 kB to the page
+IMAGE_TYPES = {".svg": "image/svg+xml", ".jpg": "image/jpeg"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -94,6 +97,12 @@ def render_page(report: Report) -> str:
     run_data = collect_provenance(report.tables, report.expansions, report.results, report.run_progress)
     numbers = [number for table in report.tables for number in table.numbers.values()]
     outline = outline_page(report.tables)
+    learning = summarize_own_pretrainings(report.tables, report.expansions, report.results)
+    pictures: dict[str, tuple[int, Path]] = {}  # of the first seed of each cell
+    for name, seed, summary in learning:
+        if summary.picture and len(pictures) < MAX_PICTURES:
+            pictures.setdefault(name, (seed, summary.picture))
+    reported = {heading for _, _, summary in learning for heading in summary.changes}
     template = template_environment().get_template("page.html")
     return template.render(
         report=report,
@@ -106,6 +115,9 @@ def render_page(report: Report) -> str:
         behind=run_data | {"curves": collect_curves(report.tables, report.expansions, report.results)},
         overall=_count_runs(report.expansions, run_data["runs"]),
         progress={expansion.table: _count_runs([expansion], run_data["runs"]) for expansion in report.expansions},
+        learning=learning,
+        learning_headings=[heading for heading, _ in SHOWN_METRICS.values() if heading in reported],
+        pictures=pictures,
         running=_running_runs(report),
         statuses=Counter(number.status for number in numbers),
         verdicts=Counter(number.verdict.name for number in numbers if number.verdict),
@@ -152,12 +164,12 @@ def _hash(source: str) -> str:
     return f"'sha256-{base64.b64encode(digest).decode()}'"
 
 
-def _data_url(svg: Path) -> str:
-    """Return an SVG file as a data URL, which embeds the image in the page.
+def _data_url(image: Path) -> str:
+    """Return an SVG or JPEG file as a data URL, which embeds the image in the page.
 
     The ids and styles inside an embedded image cannot affect the page or other figures.
     """
-    return f"data:image/svg+xml;base64,{base64.b64encode(svg.read_bytes()).decode()}"
+    return f"data:{IMAGE_TYPES[image.suffix]};base64,{base64.b64encode(image.read_bytes()).decode()}"
 
 
 def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) -> RunCounts:
@@ -172,9 +184,12 @@ def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) ->
 
 
 def _running_runs(report: Report) -> list[tuple[str, float]]:
-    """Return the progress of each run that is being executed, with the name of the first cell that needs the run."""
+    """Return the progress of each run that is being executed, with the first cell that needs it and its diagnosis."""
     titles: dict[str, str] = {}
     for replicate in (replicate for expansion in report.expansions for replicate in expansion.replicates):
         for key, spec in replicate.specs.items():
             titles.setdefault(key, f"{spec.kind} {replicate.table}:{replicate.cell} seed {replicate.seed}")
+    for key in titles.keys() & report.run_progress.keys():
+        if (summary := summarize_learning(key, report.results)) is not None:
+            titles[key] += f", {summary.diagnosis.describe()}"
     return [(title, report.run_progress[key]) for key, title in titles.items() if key in report.run_progress]

@@ -29,6 +29,8 @@ RECORD_FILE = "record.json"
 STOPPED_EARLY_FILE = "stopped_early"
 # the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
 NETWORK_FILE = "network.safetensors"
+# the file in a pretraining's folder that shows a few images with their views and their nearest neighbours
+PICTURE_FILE = "neighbours.jpg"
 # the folder in HARNESS_HOME for the results of checking that compilation does not change training updates
 UPDATE_CHECKS_FOLDER = "update_checks"
 # the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs

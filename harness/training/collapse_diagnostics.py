@@ -3,16 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
-from statistics import fmean
 
 import torch
 import torch.nn.functional as F
 from torch import Tensor
-
-COLLAPSED_BELOW_SPREAD = 0.2
-COLLAPSED_BELOW_RANK = 1.5
-LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
 
 
 def projection_spread(projections: Tensor) -> float:
@@ -61,10 +55,3 @@ def uniformity(vectors: Tensor, t: float = 2.0) -> Tensor:
     """
     distances = torch.pdist(F.normalize(vectors.detach().double(), dim=1))
     return (-t * distances.square()).logsumexp(0) - math.log(len(distances))
-
-
-def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
-    """Return whether a run has collapsed: the mean of its last spreads or effective ranks is too low."""
-    return (
-        fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
-    )

@@ -16,6 +16,7 @@ from harness.interop.backbones import build_initial_backbone
 from harness.methods.base import Outputs
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
+from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.training import collapse_diagnostics, invariants
@@ -164,7 +165,7 @@ class Pretraining:
         if self._online_knn and knn_is_due:
             accuracies = self._online_knn(state.method.encoder)
             metrics |= {"knn_valid": accuracies["top1"], "knn_valid_top5": accuracies["top5"]}
-        self.history = [*self.history, metrics][-collapse_diagnostics.LAST_REPORTS :]
+        self.history = [*self.history, metrics][-LAST_REPORTS:]
         return metrics
 
     def results(self) -> dict[str, float]:
@@ -179,7 +180,7 @@ class Pretraining:
         if "spread" not in self.history[-1]:
             return {}
         spreads, ranks = ([report[name] for report in self.history] for name in ("spread", "effective_rank"))
-        return {"collapsed": collapse_diagnostics.is_collapsed(spreads, ranks)}
+        return {"collapsed": is_collapsed(spreads, ranks)}
 
     def save_encoder(self, path: Path) -> None:
         """Save the encoder, without the networks that follow it."""

@@ -9,6 +9,7 @@ import re
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
@@ -16,7 +17,7 @@ import pytest
 from rich.console import Console
 
 from harness.config.expanded_table import ExpandedTable
-from harness.execution.progress_file import PhaseProgress
+from harness.execution.progress_file import PhaseProgress, read_progress
 from harness.execution.run_observer import RunObserver
 from harness.planning import live_view, progress
 from harness.planning.live_view import LiveView, render_progress
@@ -120,3 +121,26 @@ def test_the_elapsed_time_counts_from_the_start_of_the_command(
         while not said:
             time.sleep(0.01)
     assert re.search(r"elapsed 1:\d\d:\d\d$", said[0])
+
+
+def test_a_collapse_reaches_the_view_also_after_a_resume(
+    planned: Planning, two_cells: ExpandedTable, tmp_path: Path
+) -> None:
+    """Check that the reports of two attempts give one diagnosis, and that runs which ended badly stay in the view."""
+    report = {"pretrain.loss": 0.01, "pretrain.spread": 0.02, "pretrain.effective_rank": 3.0}
+    for steps in ((1, 2, 3), (4, 5)):
+        observer = RunObserver(tmp_path, lambda: None)
+        observer.resumed(steps[0] - 1)
+        for step in steps:
+            observer.report(step, report)
+    observer.progress(TrainingProgress(done=5, total=50, seconds=1.0, resumed_at=3))
+    first, second = (run for run in planned(two_cells).runs if run.kind == "pretrain")
+    running, words = RunSnapshot(first, "running", read_progress(tmp_path)), "collapsed: spread 0.02, rank 3.0"
+    assert live_view.summarize_progress([running], 10, None).endswith(f"loss 0.01, {words}")
+    assert words in running.describe()
+    console = Console(file=io.StringIO(), width=160)
+    with console.capture() as captured:
+        console.print(render_progress([running], 10, None))
+        console.print(render_progress([replace(running, status="done"), RunSnapshot(second, "diverged", None)], 1, 1))
+    for part in (words, f"collapsed: {run_title(first)}", f"diverged: {run_title(second)}"):
+        assert part in captured.get()

@@ -188,4 +188,4 @@ def test_the_eta_of_a_run_leaves_out_its_compilation(
         snapshot = RunSnapshot(run, "running", read_progress(tmp_path))
         etas.append(snapshot.eta_s)
     assert etas == [None, None, 180.0]
-    assert snapshot.describe() == "pretrain table5b:byol seed 0, loss 3.5, about 3 minutes left"
+    assert snapshot.describe() == "pretrain table5b:byol seed 0, loss 3.5, starting, about 3 minutes left"

@@ -6,13 +6,10 @@ import numpy as np
 import pytest
 import torch
 
+from harness.specs.diagnosis import COLLAPSED_BELOW_RANK, COLLAPSED_BELOW_SPREAD, LAST_REPORTS, is_collapsed
 from harness.training.collapse_diagnostics import (
-    COLLAPSED_BELOW_RANK,
-    COLLAPSED_BELOW_SPREAD,
-    LAST_REPORTS,
     alignment,
     effective_rank,
-    is_collapsed,
     mean_norm,
     projection_spread,
     uniformity,

@@ -1,0 +1,65 @@
+"""Say from the reports of a pretraining whether it is learning, has collapsed or has diverged; no labels are needed."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+from typing import Literal
+
+COLLAPSED_BELOW_SPREAD = 0.2
+COLLAPSED_BELOW_RANK = 1.5
+LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
+
+LearningState = Literal["starting", "learning", "collapsed", "diverged"]
+
+
+@dataclass(frozen=True)
+class Diagnosis:
+    """How a pretraining is doing, with the last values that it has reported; `knn` is an accuracy in percent."""
+
+    state: LearningState
+    spread: float | None = None
+    effective_rank: float | None = None
+    knn: float | None = None
+
+    def describe(self) -> str:
+        """Return a text such as `learning: spread 0.81, rank 23.4, kNN 61.2 %`."""
+        forms = (("spread {:.2f}", self.spread), ("rank {:.1f}", self.effective_rank), ("kNN {:.1f} %", self.knn))
+        numbers = ", ".join(form.format(value) for form, value in forms if value is not None)
+        return f"{self.state}: {numbers}" if numbers else self.state
+
+
+def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
+    """Return whether a run has collapsed: the mean of its last spreads or effective ranks is too low."""
+    return (
+        fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
+    )
+
+
+def list_values(reports: Sequence[Mapping[str, float]], metric: str) -> list[float]:
+    """Return the finite values that a pretraining has reported for a metric such as `loss`."""
+    return [value for report in reports if math.isfinite(value := report.get(f"pretrain.{metric}", math.nan))]
+
+
+def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str) -> Diagnosis | None:
+    """Return the diagnosis of a run in a state such as `running`; None if it has reported nothing of a pretraining.
+
+    A run is `starting` until it has enough reports for the rule of a collapse, because the projections of an untrained
+    network often look collapsed.
+    """
+    losses, spreads, ranks, accuracies = (
+        list_values(reports, metric) for metric in ("loss", "spread", "effective_rank", "knn_valid")
+    )
+    state: LearningState
+    if run_state == "diverged":
+        state = "diverged"
+    elif not losses:
+        return None
+    elif len(losses) < LAST_REPORTS and run_state != "done":
+        state = "starting"
+    else:
+        state = "collapsed" if spreads and ranks and is_collapsed(spreads, ranks) else "learning"
+    spread, rank, knn = (values[-1] if values else None for values in (spreads, ranks, accuracies))
+    return Diagnosis(state, spread, rank, knn)

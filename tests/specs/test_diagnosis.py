@@ -1,0 +1,36 @@
+"""Check what the reports of a pretraining say about it."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
+
+HEALTHY = {"pretrain.loss": 1.0, "pretrain.spread": 0.8, "pretrain.effective_rank": 20.0}
+POINT, LINE = HEALTHY | {"pretrain.spread": 0.01}, HEALTHY | {"pretrain.effective_rank": 1.1}
+
+
+@pytest.mark.parametrize(
+    ("reports", "run_state", "expected"),
+    [
+        ([POINT] * 4, "running", "starting"),
+        ([POINT] * 4, "done", "collapsed"),
+        ([POINT] * 20 + [HEALTHY] * 5, "running", "learning"),
+        ([HEALTHY] * 20 + [POINT] * 5, "running", "collapsed"),
+        ([LINE] * 5, "running", "collapsed"),
+        ([HEALTHY] * 5, "diverged", "diverged"),
+        ([], "diverged", "diverged"),
+        ([{"pretrain.loss": 1.0}] * 5, "running", "learning"),
+    ],
+)
+def test_the_diagnosis_follows_the_last_reports(reports: list[dict[str, float]], run_state: str, expected: str) -> None:
+    """Check that neither an untrained network nor one that has recovered is called collapsed."""
+    assert diagnose_pretraining(reports, run_state).state == expected
+
+
+def test_the_last_accuracy_is_kept() -> None:
+    """Check that kNN, which only some reports have, stays visible, and that an evaluation has no diagnosis."""
+    reports = [HEALTHY | {"pretrain.knn_valid": 61.23}, *[HEALTHY] * 4]
+    assert diagnose_pretraining(reports, "running").describe() == "learning: spread 0.80, rank 20.0, kNN 61.2 %"
+    assert Diagnosis("diverged").describe() == "diverged"
+    assert diagnose_pretraining([{"linear.loss": 1.0}] * 5, "running") is None
