@@ -7,14 +7,28 @@ from torch.nn import functional as F
 from harness.methods import method
 
 
-@method(predictor=False, target="online", bounds={"weight": (0, None)}, loss_range=(0, None))
-def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.005) -> Tensor:
-    """Return sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2.
+@method(
+    predictor=False,
+    target="online",
+    bounds={"weight": (0, None), "scale": (0, None)},
+    loss_range=(0, None),
+    recipe={
+        "model.projector": (8192, 8192, 8192),
+        "optimizer.base_lr": 0.2,
+        "optimizer.weight_decay": 1.5e-6,
+        "schedule.update_batch": 2048,
+        "schedule.statistics_batch": 2048,
+    },
+)
+def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.005, scale: float = 0.024) -> tuple[Tensor, dict]:
+    """Return scale * (sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2), and its two terms.
 
     C_ij is the correlation over the batch between feature i of the first view and feature j of the second view.
+    LARS undoes `scale` for the weights, so it gives biases and norms the paper's lower rate: 0.0048 instead of 0.2.
     """
     first, second = (F.normalize(view - view.mean(0), dim=0) for view in (first, second))
     correlation = first.T @ second
     errors = (correlation - torch.eye(len(correlation), device=first.device)).square()
     diagonal = errors.diagonal().sum()
-    return diagonal + weight * (errors.sum() - diagonal)
+    others = errors.sum() - diagonal
+    return scale * (diagonal + weight * others), {"invariance": diagonal, "redundancy": others}

@@ -1,5 +1,5 @@
 # Barlow Twins and VICReg beside BYOL and SimCLR: harness sweep examples/methods/four_methods.yaml
-# The two own methods use the networks, augmentations and optimizer of BYOL's recipe, which is not tuned for them.
+# The two own methods have the heads, rates and batches of their papers, and BYOL's encoder, augmentations and epochs.
 sweep: four-methods
 recipe: byol_r50_300ep
 beside: [simclr_r50_300ep, barlow_twins.py, vicreg.py]

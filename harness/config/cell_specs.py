@@ -13,6 +13,7 @@ from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import ReplacedSetting
 from harness.config.experiment_files import read_experiment_file
 from harness.config.layered_config import LayeredConfig
+from harness.config.method_recipe import adapt_conversions, unpack_method_recipe
 from harness.config.profile import ProfileFile, SettingConversion, apply_chosen_precision, apply_profile
 from harness.config.table_file import EVALUATION_PREFIX, TableFile
 from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
@@ -174,7 +175,7 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[P
 
     return _apply_changes_and_profile(
         context.recipes[cell.recipe],
-        cell.recipe_changes,
+        unpack_method_recipe(cell.recipe_changes),
         resolve_pretraining_views,
         build,
         context,
@@ -205,7 +206,8 @@ def _apply_changes_and_profile(
         section: the kind of run and the name of the recipe or evaluation, for which the profile has rules.
 
     """
-    file_kind, conversions = "recipe" if section[0] == "pretrain" else "evaluation", context.conversions_for(*section)
+    file_kind = "recipe" if section[0] == "pretrain" else "evaluation"
+    conversions = adapt_conversions(context.conversions_for(*section), changes, unchanged)
 
     def apply_changes(config: LayeredConfig, keys: Collection[str]) -> LayeredConfig:
         for key in (key for key in changes if key in keys):
@@ -214,11 +216,12 @@ def _apply_changes_and_profile(
         return config
 
     if context.table.values == "profile":
-        # the files in experiments/views are at the paper's scale, so the profile must convert them
-        config = apply_changes(unchanged.copy(), _VIEW_SETTINGS)
+        # the files in experiments/views and a method's recipe are at the paper's scale, so the profile converts them
+        converted = {*_VIEW_SETTINGS, *(key for key, change in changes.items() if change.is_of_method)}
+        config = apply_changes(unchanged.copy(), converted)
         apply_profile(config, unchanged, conversions, file_kind)
         apply_chosen_precision(config)
-        spec = build(apply_changes(config, changes.keys() - {*_VIEW_SETTINGS}), False)
+        spec = build(apply_changes(config, changes.keys() - converted), False)
         return spec, spec, set()
     config = apply_changes(unchanged.copy(), changes)
     paper = build(config, True)  # this also checks the paper's values, before the profile replaces some of them

@@ -20,10 +20,14 @@ _CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
 
 @dataclass(frozen=True)
 class SettingChange:
-    """The new value of a setting that a table cell changes, with the file and line that contain this value."""
+    """The new value of a setting that a table cell changes, with the file and line that contain this value.
+
+    `is_of_method` says that the value comes from the recipe of an own method, and is at the paper's scale in any table.
+    """
 
     value: Any
     where: str
+    is_of_method: bool = False
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import hashlib
 import math
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
@@ -16,7 +16,7 @@ from typing import Any, Literal
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
-from harness.specs.own_method import METHOD_SETTINGS_KEY, Range, range_limits
+from harness.specs.own_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
 
 # This number is part of the key of every run with an own method. If methods get other arguments, or if the same
 # arguments have another meaning, increase it here and in harness.specs.own_method.MethodSource.
@@ -32,17 +32,22 @@ _IMPORT_RULE = (
     "a method may import only torch, the standard library, harness.methods and the packages in its `requires`"
 )
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
+_RECIPE_SECTIONS = ("data", "model", "objective", "optimizer", "schedule", "precision")
+_Definition = ast.FunctionDef | ast.ClassDef
 
 
 @dataclass(frozen=True, kw_only=True)
 class _DecoratorArguments:
     """The arguments of the decorator `harness.methods.method`."""
 
-    predictor: bool
-    target: Literal["ema", "constant", "stop_gradient", "online"]
+    predictor: bool = False
+    target: Literal["ema", "constant", "stop_gradient", "online"] = "online"
+    recipe: dict[str, Any] | None = None
     bounds: dict[str, Range] | None = None
     loss_range: Range = (None, None)
     requires: tuple[str, ...] = ()
+    symmetric: bool = True
+    extra_values: int = 0
 
     @property
     def tensors(self) -> int:
@@ -69,7 +74,10 @@ def read_method_source(path: Path, display_name: str) -> bytes:
 
 
 def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
-    """Return the settings of a pretraining that follow from a method's file, by dotted name.
+    """Return the changes of a cell that follow from a method's file, by dotted name.
+
+    The method's recipe is a single entry, METHOD_RECIPE_KEY, because all other changes of the cell take precedence over
+    it (see method_recipe.py).
 
     `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """
@@ -89,9 +97,11 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     sha256 = hashlib.sha256(source).hexdigest()
     METHOD_SOURCES[sha256] = source
     ranges = {"bounds": declared.bounds or {}, "loss_range": declared.loss_range}
-    return {
+    identity = {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256}
+    cost = {"symmetric": declared.symmetric, "extra_values": declared.extra_values}
+    changes = {
         "objective.name": "own",
-        "objective.method": {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256, **ranges},
+        "objective.method": identity | ranges | cost,
         METHOD_SETTINGS_KEY: settings,
         "objective.predictor": declared.predictor,
         "objective.target": declared.target,
@@ -103,6 +113,22 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
         "objective.cross_model": None,
         "objective.tangential": False,
     }
+    where = f"{display_name}:{function.decorator_list[0].lineno}"
+    return changes | {METHOD_RECIPE_KEY: {"where": where, "set": _complete_recipe(declared, changes, where)}}
+
+
+def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], where: str) -> dict[str, Any]:
+    """Return a method's recipe, with the settings that follow from it; it must leave the settings `fixed` alone."""
+    recipe = {key: list(value) if isinstance(value, tuple) else value for key, value in (declared.recipe or {}).items()}
+    for key in recipe:
+        if key.partition(".")[0] not in _RECIPE_SECTIONS or key == "data.dataset":
+            raise ConfigError(f"{where}: recipe: {key}: is no setting of a method", "`harness settings` lists them")
+        if any(f"{key}.".startswith(f"{name}.") or name.startswith(f"{key}.") for name in fixed):
+            raise ConfigError(f"{where}: recipe: {key}: follows from the other arguments and from the signature")
+    implied: dict[str, Any] = {} if declared.predictor else {"model.predictor": None}
+    if "optimizer.name" in recipe and recipe["optimizer.name"] != "lars":
+        implied["optimizer.trust"] = None
+    return implied | recipe
 
 
 def read_method_copy(path: Path, sha256: str) -> bytes:
@@ -134,7 +160,7 @@ def check_required_packages(source: bytes, path: Path) -> None:
             raise ConfigError(f"{path}:{node.lineno}: imports {name}; {_IMPORT_RULE}")
 
 
-def _check_imports(tree: ast.Module, function: ast.FunctionDef, declared: _DecoratorArguments) -> None:
+def _check_imports(tree: ast.Module, function: _Definition, declared: _DecoratorArguments) -> None:
     """Check that the file names all code of the method, because the run's key contains only the hash of this file.
 
     Only an installed package says which modules it has. `check_required_packages` checks this, so that reports need
@@ -162,33 +188,47 @@ def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
                 yield node, name
 
 
-def _find_method(tree: ast.Module) -> tuple[ast.FunctionDef, _DecoratorArguments]:
-    """Return the function with the decorator `@method(...)`, and the arguments of the decorator."""
+def _find_method(tree: ast.Module) -> tuple[_Definition, _DecoratorArguments]:
+    """Return the function or class with the decorator `@method(...)`, and the arguments of the decorator."""
     decorated = [
         (function, call)
         for function in tree.body
-        if isinstance(function, ast.FunctionDef)
+        if isinstance(function, _Definition)
         for call in function.decorator_list
         if isinstance(call, ast.Call) and isinstance(call.func, ast.Name) and call.func.id == "method"
     ]
     if len(decorated) != 1:
-        problem = f"has {len(decorated)} functions with the decorator @method(predictor=..., target=...), but needs one"
+        problem = f"has {len(decorated)} functions or classes with the decorator @method(...), but needs one"
         raise _MethodFileError(tree, problem)
     function, call = decorated[0]
     if call.args:
         raise _MethodFileError(call, "@method takes its arguments by name: predictor=..., target=...")
-    return function, _convert_literal(
-        _DecoratorArguments, {str(argument.arg): _literal(argument.value) for argument in call.keywords}, call, ""
-    )
+    arguments = {str(argument.arg): _literal(argument.value) for argument in call.keywords}
+    declared = _convert_literal(_DecoratorArguments, arguments, call, "")
+    if declared.extra_values < 0:
+        raise _MethodFileError(call, f"extra_values: must be at least 0, not {declared.extra_values}")
+    if isinstance(function, ast.FunctionDef):  # these two decide which tensors a function gets
+        for name in sorted({"predictor", "target"} - arguments.keys()):
+            raise _MethodFileError(call, f"{name}: is missing")
+        for name in sorted({"symmetric", "extra_values"} & arguments.keys()):
+            raise _MethodFileError(call, f"{name}: applies only to a class")
+    return function, declared
 
 
-def _read_parameters(function: ast.FunctionDef, declared: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
-    """Yield the name and default of each parameter that is a setting; the first parameters are the tensors."""
+def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
+    """Yield the name and default of each parameter that is a setting; a class has them in its `__init__`."""
+    if isinstance(function, ast.ClassDef):
+        methods = {part.name: part for part in function.body if isinstance(part, ast.FunctionDef)}
+        if "__init__" not in methods:
+            raise _MethodFileError(function, f"{function.name} needs `def __init__(self, spec, encoder, ...)`")
+        function, given, wanted = methods["__init__"], 3, "the parameters self, spec and encoder"
+    else:
+        given, wanted = declared.tensors, f"{declared.tensors} parameters without default for the views"
     signature = function.args
     positional = [*signature.posonlyargs, *signature.args]
     tensors = len(positional) - len(signature.defaults)
-    if tensors != declared.tensors or None in signature.kw_defaults or signature.vararg or signature.kwarg:
-        problem = f"{function.name} must have {declared.tensors} parameters without default for the views"
+    if tensors != given or None in signature.kw_defaults or signature.vararg or signature.kwarg:
+        problem = f"{function.name} must have {wanted}"
         raise _MethodFileError(function, f"{problem}, followed only by settings with defaults")
     defaults = [node for node in (*signature.defaults, *signature.kw_defaults) if node is not None]
     for parameter, default in zip([*positional[tensors:], *signature.kwonlyargs], defaults, strict=True):
@@ -198,7 +238,7 @@ def _read_parameters(function: ast.FunctionDef, declared: _DecoratorArguments) -
         yield parameter.arg, _convert_literal(_TYPES[kind], _literal(default), parameter, parameter.arg)
 
 
-def _check_ranges(function: ast.FunctionDef, declared: _DecoratorArguments, settings: dict[str, Any]) -> None:
+def _check_ranges(function: _Definition, declared: _DecoratorArguments, settings: dict[str, Any]) -> None:
     """Check that no range is empty, and that only settings which are numbers have bounds."""
     numbers, bounds = (
         [name for name, default in settings.items() if type(default) in (int, float)],

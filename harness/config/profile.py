@@ -173,7 +173,7 @@ def apply_profile(
         if key == "model.encoder" and value not in ENCODER_NAMES:
             continue  # nor a backbone of the user
         if value is not None or conversion.value is not None:
-            config.set(key, _convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)
+            config.set(key, convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)
     return tuned
 
 
@@ -192,12 +192,12 @@ def _applies(conversion: SettingConversion, values: LayeredConfig) -> bool:
     return all(values.get(name) == wanted for name, wanted in conversion.when.items())
 
 
-def _convert_value(value: Any, baseline: Any, conversion: SettingConversion, where: str) -> Any:
+def convert_value(value: Any, baseline: Any, conversion: SettingConversion, where: str) -> Any:
     """Convert a cell's value to the profile's scale; `baseline` is the recipe's value without the cell's changes."""
     if conversion.value is not None:
         return conversion.value
     if isinstance(value, list):
-        return [_convert_value(item, None, conversion, where) for item in value]
+        return [convert_value(item, None, conversion, where) for item in value]
     if conversion.table is not None:
         if not isinstance(value, Hashable) or value not in conversion.table:
             raise ConfigError(f"{where}: `table` has no entry for {value!r}")

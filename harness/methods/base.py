@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 import torch
@@ -19,6 +20,22 @@ Outputs = dict[str, Tensor]
 def gather_in_one_process(tensor: Tensor) -> Tensor:
     """Return `tensor`, which already holds all images if no other process shares its batch statistics."""
     return tensor
+
+
+@dataclass(frozen=True, kw_only=True)
+class ParameterGroup:
+    """How the optimizer treats a part of a method.
+
+    Attributes:
+        multiplier: a factor on the learning rate; with 0, the part is not trained.
+        decays: whether its weights get weight decay and the scaling of LARS; if not, they are treated like biases.
+        constant_rate: whether its learning rate stays at the peak, without warm-up and decay.
+
+    """
+
+    multiplier: float = 1.0
+    decays: bool = True
+    constant_rate: bool = False
 
 
 class Method(nn.Module):
@@ -36,6 +53,8 @@ class Method(nn.Module):
         offset: the position of this process's images in the result of `gather`.
         gather_all: concatenates a tensor over all processes, also those that do not share batch statistics.
         outputs: what `loss` has returned beside the loss, for this process's images of the last update.
+        step, total: the number of the current update, counted from 0, and the number of all updates.
+        parameter_groups: how the optimizer treats parts of the method, by names such as `online.projector`.
         autocast: returns the context in which networks compute; losses are computed outside of it.
         joins_views: whether `run_network` passes all views in one batch, in which each has its own batch statistics.
 
@@ -51,6 +70,8 @@ class Method(nn.Module):
         self.offset = 0
         self.gather_all: Callable[[Tensor], Tensor] = gather_in_one_process
         self.outputs: Outputs = {}
+        self.step, self.total = 0, 1
+        self.parameter_groups: dict[str, ParameterGroup] = {}
         self.autocast: Callable[[], AbstractContextManager[object]] = nullcontext
         self.joins_views = False
 
@@ -83,8 +104,9 @@ class Method(nn.Module):
 
     @property
     def encoder(self) -> Encoder:
-        """The encoder that is evaluated after the training, which is the first one that the method holds."""
-        return next(module for module in self.modules() if isinstance(module, Encoder))
+        """The encoder that is evaluated after the training: the part of this name, or else the method's first one."""
+        named = self._modules.get("encoder")
+        return next(module for module in (self if named is None else named).modules() if isinstance(module, Encoder))
 
     def run_network(self, network: nn.Module, *views: Tensor) -> list[Any]:
         """Return the network's output for each view, in the views' dtype; an output is a tensor or a tuple of them."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import copy
 import math
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -80,22 +81,20 @@ def build_target(online: EncoderWithProjector, model: ModelSpec) -> TargetNetwor
     return TargetNetwork(online if model.target_start == "copy" else EncoderWithProjector(model, build_resnet(model)))
 
 
-class TargetNetwork(nn.Module):
-    """A copy of the online network that gets no gradient; it has its own batch statistics and running statistics."""
+class MovingAverage(nn.Module):
+    """A copy of any online network that gets no gradient; it has its own batch statistics and running statistics."""
 
-    def __init__(self, online: EncoderWithProjector) -> None:
+    def __init__(self, online: nn.Module) -> None:
         super().__init__()
         self.network = copy.deepcopy(online).requires_grad_(False)
         self.updates = 0  # how often `follow` was called
         self.tau: float | None = None  # the decay rate of the last call
 
-    def forward(self, view: Tensor) -> Tensor:
-        """Return the target projections of a view."""
-        projections: Tensor = self.network(view)[1]
-        return projections
+    def forward(self, view: Tensor) -> Any:
+        return self.network(view)
 
     @torch.no_grad()
-    def follow(self, online: EncoderWithProjector, tau: float) -> None:
+    def follow(self, online: nn.Module, tau: float) -> None:
         """Apply Equation 1 to all weights: xi <- tau xi + (1 - tau) theta."""
         torch._foreach_lerp_(list(self.network.parameters()), list(online.parameters()), 1 - tau)
         self.updates, self.tau = self.updates + 1, tau
@@ -111,3 +110,10 @@ class TargetNetwork(nn.Module):
     def set_extra_state(self, state: Tensor) -> None:
         """Restore what `get_extra_state` has returned."""
         self.updates = int(state)
+
+
+class TargetNetwork(MovingAverage):
+    """The moving average of encoder and projector, which returns only the projections."""
+
+    def forward(self, view: Tensor) -> Any:
+        return self.network(view)[1]

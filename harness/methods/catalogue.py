@@ -7,7 +7,7 @@ from pathlib import Path
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method
 from harness.methods.byol import BYOL
-from harness.methods.own_method import OwnMethod
+from harness.methods.own_method import build_own_method
 from harness.methods.raft import RAFT
 from harness.methods.simclr import SimCLR
 from harness.methods.supervised import Supervised
@@ -29,7 +29,7 @@ def build_method(
         return Supervised(build_classifier(spec.model, encoder, classes), classes, objective.label_smoothing)
     if objective.name == "own":
         assert method_file is not None, "an own method is read from its file"
-        return OwnMethod(spec, encoder, method_file)
+        return build_own_method(spec, encoder, method_file)
     if objective.name == "align":
         return RAFT(spec, encoder)
     if objective.beta > 0:

@@ -1,40 +1,117 @@
-"""The method of a user who has written a loss function in a Python file; docs/methods.md explains how."""
+"""The method of a user who has written a loss function or a module in a Python file; docs/methods.md explains how."""
 
 from __future__ import annotations
 
+import sys
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import torch
 from torch import Tensor
 
 from harness.config.method_file import check_required_packages, read_method_copy
-from harness.core.errors import ConfigError, first_line
+from harness.core.errors import ConfigError, UserError, first_line
 from harness.methods.ablations import Ablation
+from harness.methods.base import Method, Outputs
 from harness.models.encoder import Encoder
-from harness.specs.own_method import range_limits
+from harness.specs.own_method import TERM_PREFIX, range_limits
 from harness.specs.pretraining import PretrainSpec
 
 
-class OwnMethod(Ablation):
-    """BYOL's networks with a user's loss; `path` is the copy of the method's file in the folder of the run."""
+def build_own_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
+    """Execute the copy of a method's file in the folder of a run, and create the method that it defines."""
+    identity = spec.objective.method
+    assert identity is not None, "built-in methods have no file"
+    source = read_method_copy(path, identity.sha256)
+    check_required_packages(source, path)
+    module = ModuleType(f"own_method_{identity.sha256}")
+    sys.modules[module.__name__] = module  # dataclasses look for the module of a class
+    with _own_errors(path):
+        exec(compile(source, str(path), "exec"), vars(module))  # noqa: S102  # the user wants to execute this file
+        defined = getattr(module, identity.name)
+        if not isinstance(defined, type):
+            method = _with_checks(LossFunction, path)(spec, encoder, defined, path)
+        elif issubclass(defined, Method):
+            method = _with_checks(defined, path)(spec, encoder, **spec.objective.settings)
+        else:
+            raise ConfigError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
+    if not any(isinstance(part, Encoder) for part in method.modules()):
+        raise ConfigError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
+    method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
+    if method.views == Method.views:
+        method.views = 2
+    return method
 
-    def __init__(self, spec: PretrainSpec, encoder: Encoder, path: Path) -> None:
+
+def _with_checks(cls: type[Method], path: Path) -> type[CheckedMethod]:
+    """Return a subclass whose methods pass through those of `CheckedMethod`; its parameters keep their names."""
+    return type(cls.__name__, (CheckedMethod, cls), {"method_file": path, "__module__": cls.__module__})
+
+
+class CheckedMethod(Method):
+    """Stands in front of a user's method: explains its errors, and completes what its loss returns."""
+
+    method_file: Path
+    declared_range: tuple[float, float]
+
+    def __init__(self, *args: Any, **settings: Any) -> None:
+        super().__init__(*args, **settings)
+
+    def loss(self, *views: Tensor) -> tuple[Tensor, Outputs]:
+        """Return the loss, with its terms and with the outputs that the learning curves need.
+
+        Unless the method names them, the representations are the first outputs of its encoder, and the projections are
+        the representations.
+        """
+        encoded: list[Tensor] = []
+        hook = self.encoder.register_forward_hook(lambda _encoder, _images, features: encoded.append(features.detach()))
+        with hook, _own_errors(self.method_file):
+            loss, named = _split_result(super().loss(*views), views[0].device, self.method_file)
+        images = len(views[0])
+        outputs = {name: tensor for name, tensor in named.items() if tensor.ndim}
+        outputs |= {TERM_PREFIX + name: tensor[None] for name, tensor in named.items() if not tensor.ndim}
+        if "representations" not in outputs:
+            if not encoded:
+                remedy = "return its features for the first view beside the loss, as {'representations': features}"
+                raise ConfigError(f"{self.method_file}: the loss does not call the encoder", remedy)
+            outputs["representations"] = encoded[0][:images].to(views[0].dtype)
+        outputs.setdefault("projections", outputs["representations"])
+        for name in ("representations", "projections"):
+            if outputs[name].ndim != 2 or len(outputs[name]) != images:
+                problem = f"must have a row for each of the {images} images, not the shape {tuple(outputs[name].shape)}"
+                raise ConfigError(f"{self.method_file}: '{name}' {problem}")
+        return loss, outputs
+
+    def after_update(self, step: int, total: int) -> None:
+        with torch.no_grad(), _own_errors(self.method_file):
+            super().after_update(step, total)
+
+    def metrics(self) -> dict[str, float]:
+        """Add each term of the loss, as its mean over the groups and processes of the last update."""
+        terms = {name: float(self.collect(name).mean()) for name in self.outputs if name.startswith(TERM_PREFIX)}
+        with _own_errors(self.method_file):
+            return {name: float(value) for name, value in super().metrics().items()} | terms
+
+    def loss_range(self) -> tuple[float, float]:
+        return self.declared_range
+
+
+class LossFunction(Ablation):
+    """The short form of an own method: BYOL's networks with a user's function as their loss."""
+
+    def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
         super().__init__(spec, encoder)
-        objective = spec.objective
-        assert objective.method is not None, "built-in losses have no file"
-        self.name, self._loss_range = objective.method.name, range_limits(objective.method.loss_range)
-        self._path, self._settings = path, objective.settings
-        self._with_targets = objective.predictor or objective.target != "online"
-        source = read_method_copy(path, objective.method.sha256)
-        check_required_packages(source, path)
-        defined: dict[str, Any] = {"__name__": objective.method.name}
-        with self._own_errors():
-            exec(compile(source, str(path), "exec"), defined)  # noqa: S102  # the user wants to execute this file
-        self._loss = defined[objective.method.name]
+        self._function, self._path = function, path
+        self._terms: Outputs = {}  # on their way from `compare` to `loss`
+
+    def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
+        loss, outputs = super().loss(view1, view2)
+        terms, self._terms = self._terms, {}
+        return loss, terms | outputs
 
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
         """Return the loss of all images that share batch statistics, which is the same in all of their processes.
@@ -42,29 +119,41 @@ class OwnMethod(Ablation):
         In the backward pass, `gather` adds up the gradients of all processes, and the training then averages the
         gradients of the parameters. The result is the gradient of this loss, whatever the number of processes.
         """
-        arguments = [self.gather(view) for view in ((p1, p2, t1, t2) if self._with_targets else (p1, p2))]
-        device = p1.device
-        with self._own_errors():
-            loss = self._loss(*arguments, **self._settings)
-        if not (isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device and loss.requires_grad):
-            returned = type(loss).__name__
-            if isinstance(loss, Tensor):
-                gradient = "a" if loss.requires_grad else "no"
-                returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
-            raise ConfigError(f"{self._path}: must return a scalar on {device} with a gradient, not {returned}")
+        with_targets = self.objective.predictor or self.objective.target != "online"
+        arguments = [self.gather(view) for view in ((p1, p2, t1, t2) if with_targets else (p1, p2))]
+        with _own_errors(self._path):
+            result = self._function(*arguments, **self.objective.settings)
+        loss, self._terms = _split_result(result, p1.device, self._path)
         return loss
 
-    def loss_range(self) -> tuple[float, float]:
-        return self._loss_range
 
-    @contextmanager
-    def _own_errors(self) -> Iterator[None]:
-        """Name only the lines of the method's file when an error is raised there, and not those of torch."""
-        try:
-            yield
-        except torch.OutOfMemoryError:  # the training explains this error
+def _split_result(result: object, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
+    """Return the loss and the named tensors that a user's code has returned; raise ConfigError for anything else."""
+    loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
+    if not (isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device and loss.requires_grad):
+        returned = type(loss).__name__
+        if isinstance(loss, Tensor):
+            gradient = "a" if loss.requires_grad else "no"
+            returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
+        raise ConfigError(f"{path}: must return a scalar on {device} with a gradient, not {returned}")
+    if not isinstance(named, dict) or not all(
+        isinstance(name, str) and name.isidentifier() and isinstance(tensor, Tensor) for name, tensor in named.items()
+    ):
+        raise ConfigError(f"{path}: beside the loss, return only tensors by name, such as {{'my_term': term}}")
+    return loss, named
+
+
+@contextmanager
+def _own_errors(path: Path) -> Iterator[None]:
+    """Name only the lines of the method's file when an error is raised there, and not those of torch."""
+    try:
+        yield
+    except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # the training explains these errors
+        raise
+    except Exception as error:
+        frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
+        if not frames and not isinstance(error, NotImplementedError | TypeError):  # the last two: a wrong signature
             raise
-        except Exception as error:
-            frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(self._path)]
-            lines = ", ".join(f"line {frame.lineno} ({frame.line})" for frame in frames)
-            raise ConfigError(f"{self._path}: {lines}: {type(error).__name__}: {first_line(error)}") from error
+        lines = ", ".join(f"line {frame.lineno} ({frame.line})" for frame in frames)
+        parts = (str(path), lines, type(error).__name__, first_line(error))
+        raise ConfigError(": ".join(filter(None, parts))) from error

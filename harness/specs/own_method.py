@@ -15,30 +15,40 @@ Range = tuple[float | None, float | None]  # the lowest and the highest allowed 
 
 def method(
     *,
-    predictor: bool,
-    target: Literal["ema", "constant", "stop_gradient", "online"],
+    predictor: bool = False,
+    target: Literal["ema", "constant", "stop_gradient", "online"] = "online",
+    recipe: Mapping[str, object] | None = None,
     bounds: Mapping[str, Range] | None = None,
     loss_range: Range = (None, None),
     requires: tuple[str, ...] = (),
+    symmetric: bool = True,
+    extra_values: int = 0,
 ) -> Callable[[Loss], Loss]:
-    """Declare that the decorated function is the loss of a method.
+    """Declare that the decorated function is the loss of a method, or that the decorated class is a method.
 
-    The arguments are read from the text of the file, so they must be written as plain values.
+    The arguments are read from the text of the file, so they must be written as plain values. A class builds its
+    own networks; its `predictor` and `target` say which it has, for the plan and for the settings that belong to them.
 
     Args:
         predictor: whether a predictor follows the projector of the online network.
         target: how the target network changes, as in `objective.target`. With `online` and without a predictor, the
             loss gets the projections of both views. Otherwise, it gets the predictions (or the projections, without a
             predictor) of both views, followed by the target projections of both views.
+        recipe: the settings in which the method differs from the base recipe at the paper's scale, by dotted name.
         bounds: the allowed values of settings, such as `{"weight": (0, None)}`. Sweeps refuse other values.
         loss_range: the values that the loss can have. A run fails if one of its first losses lies outside.
         requires: the exact version of each package besides torch that the file imports, such as `("einops==0.8.0",)`.
+        symmetric: for the plan of a class; False if each network gets only one of the first two views, as in MoCo.
+        extra_values: for the plan of a class; how many numbers it holds beside encoder, projector, predictor and
+            target network, such as a queue.
 
     """
     return lambda loss: loss
 
 
 METHOD_SETTINGS_KEY = "objective.settings"  # the setting that contains the values of the loss function's own parameters
+METHOD_RECIPE_KEY = "method_recipe"  # among the changes of a cell, the one that holds the recipe of its method
+TERM_PREFIX = "loss_"  # what precedes the name of a term of the loss in the learning curves
 
 
 def range_limits(allowed: Range) -> tuple[float, float]:
@@ -49,10 +59,11 @@ def range_limits(allowed: Range) -> tuple[float, float]:
 
 @dataclass(frozen=True, kw_only=True)
 class MethodSource:
-    """The identity of a user's own method: its function `name`, and the hash of the Python file with this function.
+    """The identity of a user's own method: the `name` of its function or class, and the hash of its Python file.
 
     interface: a number that changes if methods get other arguments.
     bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
+    symmetric, extra_values: what the file says about its cost; see `method`.
     """
 
     interface: Literal[1]
@@ -60,3 +71,5 @@ class MethodSource:
     sha256: str
     bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
     loss_range: Range = neutral((None, None))
+    symmetric: bool = neutral(True)
+    extra_values: int = neutral(0)

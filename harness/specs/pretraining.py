@@ -275,8 +275,13 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         return self.schedule.statistics_batch
 
     @property
+    def images(self) -> int:
+        """The number of images in an epoch."""
+        return DATASETS[self.data.dataset].images(self.data.split)
+
+    @property
     def updates(self) -> float:
-        return self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split) / self.schedule.update_batch
+        return self.schedule.epochs * self.images / self.schedule.update_batch
 
     @property
     def training_split(self) -> str:

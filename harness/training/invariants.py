@@ -15,7 +15,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from harness.methods.base import Method
-from harness.methods.byol import TargetNetwork
+from harness.methods.byol import MovingAverage
 from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
@@ -91,7 +91,7 @@ def _find_image_mistake(used: np.ndarray, expected: np.ndarray) -> str | None:
 def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None:
     """Return a message if the target network is missing, surplus, trained by gradients, or not updated every time."""
     kind = spec.objective.target
-    target = next((network for network in state.networks if isinstance(network, TargetNetwork)), None)
+    target = next((network for network in state.networks if isinstance(network, MovingAverage)), None)
     if (kind in ("ema", "constant")) != (target is not None):
         return f"the target {kind} {'needs a' if target is None else 'must not have a'} network of its own"
     if target is None:

@@ -12,6 +12,7 @@ from torch.optim import SGD, Adam, AdamW
 from torch.optim import Optimizer as TorchOptimizer
 
 from harness.core.errors import ConfigError
+from harness.methods.base import ParameterGroup
 from harness.specs.pretraining import USUAL_EXCLUSIONS, OptimizerSpec
 from harness.training.lars import LARS
 
@@ -26,18 +27,25 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
     every parameter. The optimizer is created with a learning rate of 0, because the training step sets the learning
     rates in each update: the scheduled learning rate times the `multiplier` of the parameter group. Parts of `module`
     that are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0
-    are never trained: they get no gradient and are in no parameter group.
+    are never trained: they get no gradient and are in no parameter group. A method's `parameter_groups` apply on top.
     """
     multipliers = {"projector": spec.projector_multiplier, "predictor": spec.predictor_multiplier}
-    by_multiplier: dict[float, list[nn.Parameter]] = {}
+    own_groups = _find_own_groups(module)
+    by_rate: dict[tuple[float, bool], list[nn.Parameter]] = {}
     for name, parameter in module.named_parameters():
         multiplier = next((multipliers[part] for part in name.split(".") if part in multipliers), 1.0)
+        own = own_groups.get(parameter, ParameterGroup())
+        multiplier *= own.multiplier
         if multiplier == 0:
             parameter.requires_grad_(False)
         if parameter.requires_grad:
-            by_multiplier.setdefault(multiplier, []).append(parameter)
-    undecayed = find_undecayed(spec, module)
-    groups = [group for factor, part in by_multiplier.items() for group in parameter_groups(part, factor, undecayed)]
+            by_rate.setdefault((multiplier, own.constant_rate), []).append(parameter)
+    undecayed = find_undecayed(spec, module) | {parameter for parameter, own in own_groups.items() if not own.decays}
+    groups = [
+        group | ({"constant_rate": True} if is_constant else {})
+        for (factor, is_constant), part in by_rate.items()
+        for group in parameter_groups(part, factor, undecayed)
+    ]
     decayed = [{**group, "weight_decay": spec.weight_decay if group["adapt"] else 0.0} for group in groups]
     if spec.name == "sgd":
         return SGD(decayed, lr=0.0, momentum=spec.momentum, nesterov=True)
@@ -47,6 +55,20 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
         return Adam(groups, lr=0.0, betas=(spec.momentum, 0.999), eps=1e-8, weight_decay=spec.weight_decay)
     assert spec.trust is not None, "LARS has a trust coefficient"
     return LARS(groups, lr=0.0, weight_decay=spec.weight_decay, momentum=spec.momentum, trust=spec.trust)
+
+
+def _find_own_groups(module: nn.Module) -> dict[nn.Parameter, ParameterGroup]:
+    """Return the group of each parameter that a method has put into one; a later group replaces an earlier one."""
+    found: dict[nn.Parameter, ParameterGroup] = {}
+    for part, group in getattr(module, "parameter_groups", {}).items():
+        members = [parameter for name, parameter in module.named_parameters() if f"{name}.".startswith(f"{part}.")]
+        if not members:
+            parts = ", ".join(dict.fromkeys(name.partition(".")[0] for name, _ in module.named_parameters()))
+            raise ConfigError(
+                f"{type(module).__name__}: parameter_groups: {part!r} names no parameters; it has {parts}"
+            )
+        found |= dict.fromkeys(members, group)
+    return found
 
 
 def find_undecayed(spec: OptimizerSpec, module: nn.Module) -> set[nn.Parameter]:

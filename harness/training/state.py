@@ -65,6 +65,11 @@ class TrainingState:
         return list(self.method.children())
 
     @cached_property
+    def peak_rate(self) -> float:
+        """The highest learning rate of the schedule, which parameter groups with a constant rate keep."""
+        return max(map(self.learning_rate, range(self.total)))
+
+    @cached_property
     def batch_norms(self) -> list[norm.BatchNorm]:
         """The batch norms of all networks; they are found only once, because the search takes the host's time."""
         return norm.find_batch_norms(self.method)

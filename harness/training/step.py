@@ -22,6 +22,7 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
     """
     method, optimizer, ranks, scaler = state.method, state.optimizer, state.ranks, state.loss_scaler
 
+    method.step, method.total = state.step, state.total
     state.clear_gradients()
     losses, outputs = [], []
     for number, group in enumerate(groups, start=1):
@@ -33,7 +34,8 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
 
     for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
-        part["lr"] = state.learning_rate(state.step) * part["multiplier"]
+        rate = state.peak_rate if "constant_rate" in part else state.learning_rate(state.step)
+        part["lr"] = rate * part["multiplier"]
     with scaler.undo_on_overflow(optimizer, state.batch_norms) if scaler else nullcontext():
         if state.clip_norm is not None:  # the gradient is now that of the whole update, without float16's scale
             torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)

@@ -50,7 +50,7 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
         ("def f(:", r"^mine.py:1: is not valid Python: "),
         (
             "x = 1",
-            r"^mine.py:1: has 0 functions with the decorator @method\(predictor=..., target=...\), but needs one",
+            r"^mine.py:1: has 0 functions or classes with the decorator @method\(...\), but needs one",
         ),
         (
             "\nimport numpy as np\n" + WITH.format(""),

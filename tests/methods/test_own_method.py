@@ -45,16 +45,16 @@ def test_barlow_twins_equals_its_formula() -> None:
         for j, b in enumerate(columns(second)):
             correlation = inner(a, b) / math.sqrt(inner(a, a) * inner(b, b))
             expected += (1 - correlation) ** 2 if i == j else 0.005 * correlation**2
-    assert loss_of(EXAMPLE_METHODS["barlow_twins"], first, second).item() == pytest.approx(expected, rel=1e-12)
+    assert loss_of(EXAMPLE_METHODS["barlow_twins"], first, second).item() == pytest.approx(0.024 * expected, rel=1e-12)
 
 
 def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
-    """Check that the file in docs/methods.md is a valid method with the same loss as the example."""
+    """Check that the file in docs/methods.md is a valid method with the example's loss, before its scale."""
     path = tmp_path / "barlow_twins.py"
     path.write_text((CHECKOUT / "docs" / "methods.md").read_text().partition("```python\n")[2].partition("```")[0])
     first, second = torch.randn(2, 7, 4, generator=torch.Generator().manual_seed(0))
     losses = [loss_of(one, first, second) for one in (path, EXAMPLE_METHODS["barlow_twins"])]
-    torch.testing.assert_close(*losses)
+    torch.testing.assert_close(0.024 * losses[0], losses[1])
 
 
 def test_vicreg_equals_its_formula() -> None:

@@ -43,7 +43,9 @@ CASES = {
 
 def train(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     """Execute updates on this rank; return losses, diagnostics, and the networks as in a checkpoint."""
-    state = initial_state(spec, method_file=spec.objective.method and EXAMPLE_METHODS[spec.objective.method.name])
+    state = initial_state(
+        spec, method_file=spec.objective.method and EXAMPLE_METHODS[spec.objective.method.name.lower()]
+    )
     ranks = state.ranks
     views = noise_views(updates * spec.schedule.update_batch)
     numbers = []

@@ -1,0 +1,58 @@
+"""MoCo v2 (Chen et al., 2020, arXiv:2003.04297), with batch statistics of the whole batch instead of shuffled ones."""
+
+import torch
+from torch import nn
+from torch.nn import functional as F
+
+from harness.methods import Method, MovingAverage, method
+
+
+@method(
+    target="ema",
+    symmetric=False,
+    extra_values=8_388_608,  # the queue
+    bounds={"temperature": (0.001, None), "queue": (1, None)},
+    loss_range=(0, None),
+    recipe={
+        "data.views": "moco",
+        "model.projector": (2048, 128),
+        "objective.tau_base": 0.999,
+        "objective.tau_schedule": "constant",
+        "optimizer.name": "sgd",
+        "optimizer.base_lr": 0.03,
+        "optimizer.weight_decay": 1e-4,
+        "optimizer.no_decay": (),
+        "schedule.warmup_epochs": 0,
+        "schedule.update_batch": 256,
+        "schedule.statistics_batch": 256,
+    },
+)
+class MoCo(Method):
+    """Tells the key of an image from the keys of earlier images, which wait in a queue."""
+
+    def __init__(self, spec, encoder, temperature: float = 0.2, queue: int = 65536):
+        super().__init__()
+        hidden, width = spec.model.projector
+        projector = nn.Sequential(nn.Linear(encoder.features, hidden), nn.ReLU(), nn.Linear(hidden, width))
+        self.online = nn.Sequential()
+        self.online.encoder, self.online.projector = encoder, projector
+        self.target = MovingAverage(self.online)
+        self.temperature, self.tau = temperature, spec.objective.tau_base
+        length = min(queue, spec.images // 2)  # in a longer queue, most images would be their own negatives
+        self.register_buffer("queue", F.normalize(torch.randn(length, width)))
+
+    def loss(self, view1, view2):
+        """Return InfoNCE, Equation 1: the cross-entropy of finding the key of the second view among the queue."""
+        (projections,) = self.run_network(self.online, view1)
+        with torch.no_grad():
+            (keys,) = self.run_network(self.target, view2)
+        queries, keys = F.normalize(projections), F.normalize(keys)
+        logits = torch.cat([(queries * keys).sum(1, keepdim=True), queries @ self.queue.T], 1) / self.temperature
+        positive, everything = -logits[:, 0].mean(), logits.logsumexp(1).mean()
+        terms = {"positive": positive, "log_sum": everything}
+        return positive + everything, {**terms, "projections": projections, "keys": keys}
+
+    def after_update(self, step, total):
+        """Move the target network, and replace the oldest keys by those of this update."""
+        self.target.follow(self.online, self.tau)
+        self.queue.copy_(torch.cat([self.collect("keys"), self.queue])[: len(self.queue)])

@@ -1,0 +1,41 @@
+"""SimSiam (Chen and He, 2021, arXiv:2011.10566): BYOL without a moving average."""
+
+from torch.nn import functional as F
+
+from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_predictor, method
+
+
+@method(
+    predictor=True,
+    target="stop_gradient",
+    loss_range=(-1, 1),
+    recipe={
+        "data.views": "moco",
+        "model.projector": (2048, 2048, 2048),
+        "model.output_norm": True,
+        "model.predictor": (512, 2048),
+        "model.residual_scale": 0.0,
+        "optimizer.name": "sgd",
+        "optimizer.base_lr": 0.05,
+        "optimizer.weight_decay": 1e-4,
+        "optimizer.no_decay": (),
+        "schedule.warmup_epochs": 0,
+        "schedule.update_batch": 512,
+        "schedule.statistics_batch": 512,
+    },
+)
+class SimSiam(Method):
+    """Predicts the projection of each view from that of the other view, without a gradient through the former."""
+
+    def __init__(self, spec, encoder, constant_predictor_rate: bool = True):
+        super().__init__()
+        self.online = EncoderWithProjector(spec.model, encoder)
+        self.predictor = build_predictor(spec.model)
+        self.parameter_groups = {"predictor": ParameterGroup(constant_rate=constant_predictor_rate)}  # Section 4.2
+
+    def loss(self, view1, view2):
+        """Return Equation 4: the negative cosine similarity, as a mean over both directions."""
+        (y1, z1), (_, z2) = self.run_network(self.online, view1, view2)
+        p1, p2 = self.run_network(self.predictor, z1, z2)
+        loss = -(F.cosine_similarity(p1, z2.detach()) + F.cosine_similarity(p2, z1.detach())).mean() / 2
+        return loss, {"representations": y1, "projections": z1, "predictions1": p1, "predictions2": p2}

@@ -1,0 +1,87 @@
+"""Test how the recipe in a method's file meets the base recipe, the profile and a person's own values."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.experiment_files import experiment_file_names
+from harness.specs.pretraining import PretrainSpec
+from tests.support import CHECKOUT
+from tests.support.runs.own_methods import EXAMPLE_METHODS
+from tests.support.sweeps import declare
+
+
+@pytest.fixture(autouse=True)
+def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+
+
+def pretrainings(method: str, profile: str, *options: str) -> list[PretrainSpec]:
+    """Return the pretrainings of a sweep with an example."""
+    path = str(EXAMPLE_METHODS[method])
+    declare(["sweep", "byol_r50_300ep", "--method", path, "--name", profile, "--profile", profile, *options])
+    return [one.pretraining for one in expand_table(profile, profile).replicates if one.pretraining]
+
+
+def test_the_recipe_is_the_papers_at_full_scale() -> None:
+    """Compare MoCo's run with the settings that its paper gives."""
+    (spec,) = pretrainings("moco", "imagenet")
+    optimizer, view = spec.optimizer, spec.data.views.second
+    assert (optimizer.name, optimizer.base_lr, optimizer.weight_decay, spec.update_batch) == ("sgd", 0.03, 1e-4, 256)
+    assert (spec.model.projector, spec.model.predictor, spec.objective.tau_base) == ((2048, 128), None, 0.999)
+    assert (view.crop_area, view.blur, view.solarize) == ((0.2, 1.0), 0.5, 0.0)
+
+
+def test_a_profile_keeps_the_rate_of_another_optimizer() -> None:
+    """Check that a rate which was tuned for LARS does not replace that of SGD, and that batch and heads are small."""
+    (spec,) = pretrainings("moco", "laptop")
+    assert (spec.optimizer.base_lr, spec.optimizer.weight_decay) == (0.03, 1e-4)
+    assert (spec.update_batch, spec.statistics_batch, spec.model.projector) == (128, 128, (128, 12))
+    assert pretrainings("moco", "cifar10")[0].update_batch == 256  # BYOL has 512
+
+
+def test_a_profile_converts_the_rate_of_lars_and_unknown_widths() -> None:
+    """Check that the rate keeps its ratio to BYOL's, and that 8192 is converted like 4096."""
+    (spec,) = pretrainings("barlow_twins", "laptop")
+    assert spec.optimizer.base_lr == pytest.approx(0.2 / 0.3)
+    assert spec.model.projector == (256, 256, 256)
+
+
+def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
+    """Check `--set` and `--grid` against the recipe, and that the row beside the method keeps its own recipe."""
+    options = ["--set", "data.views=crop_only", "--set", "optimizer.base_lr=0.5", "--beside", "byol_r50_300ep"]
+    short, long, byol = pretrainings("moco", "laptop", *options, "--grid", "objective.settings.queue=8,16")
+    assert [one.objective.settings["queue"] for one in (short, long)] == [8, 16]
+    assert (short.optimizer.name, short.optimizer.base_lr, short.data.views.first.jitter) == ("sgd", 0.5, 0.0)
+    assert byol.optimizer.name == "lars"
+
+
+@pytest.mark.parametrize("name", EXAMPLE_METHODS)
+def test_every_profile_can_convert_the_examples(name: str) -> None:
+    """Check that no profile lacks a rule for a value in the recipe of an example."""
+    for profile in experiment_file_names("profiles"):
+        assert pretrainings(name, profile)[0].objective.name == "own"
+
+
+@pytest.mark.parametrize(
+    ("recipe", "problem"),
+    [
+        ("{'optimizer.base_rl': 1}", "mine.py:2: optimizer.base_rl: unknown key 'base_rl'"),
+        ("{'optimizer.base_lr': -1}", "mine.py:2, converted by "),
+        ("{'objective.target': 'ema'}", "mine.py:2: recipe: objective.target: follows from the other arguments"),
+        ("{'data.dataset': 'cifar10'}", "mine.py:2: recipe: data.dataset: is no setting of a method"),
+    ],
+)
+def test_a_mistake_names_the_methods_file(recipe: str, problem: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a wrong recipe gives one line with its place."""
+    definition = "class Mine(Method):\n    def __init__(self, spec, encoder): ...\n"
+    Path("mine.py").write_text(f"from harness.methods import Method, method\n@method(recipe={recipe})\n{definition}")
+    assert main(["sweep", "byol_r50_300ep", "--method", "mine.py", "--plan"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert problem in line

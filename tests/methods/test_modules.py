@@ -1,0 +1,166 @@
+"""Test own methods that are modules, and compare SimSiam and MoCo with their papers and with lightly."""
+
+from __future__ import annotations
+
+import copy
+import math
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+from torch import Tensor
+
+from harness.core.errors import ConfigError
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
+from tests.support.runs.small_pretrainings import initial_state, noise_views
+
+pytestmark = pytest.mark.usefixtures("float64")
+MODULE = """import torch
+from harness.methods import Method, ParameterGroup, method
+@method()
+class Mine(Method):
+    def __init__(self, spec, encoder, weight: float = 3.0):
+        super().__init__()
+        self.encoder, self.head, self.weight = encoder, torch.nn.Linear(encoder.features, 4), weight
+        {}
+    def loss(self, first, second):
+        a, b = self.run_network(self.head, *self.run_network(self.encoder, first, second))
+        distance = (a - b).square().mean()
+        return {}
+"""
+
+
+def start(path: Path, statistics: int = 8, **optimizer: object) -> TrainingState:
+    """Return the initial state of a method's training of 16 updates, whose peak learning rate is 1 / 32."""
+    spec = own_method_spec(path, statistics=statistics)
+    return initial_state(replace(spec, optimizer=replace(spec.optimizer, **optimizer)), method_file=path)
+
+
+def write(folder: Path, setup: str = "", result: str = "self.weight * distance") -> Path:
+    """Write a module with one more line in its `__init__`, and with this result of its loss."""
+    (folder / "mine.py").write_text(MODULE.format(setup, result))
+    return folder / "mine.py"
+
+
+def test_a_bare_loss_gets_the_outputs_of_the_curves(tmp_path: Path) -> None:
+    """Check that a module needs to return only its loss, also if both views pass in one batch."""
+    state, views = start(write(tmp_path)), noise_views(8)
+    expected = copy.deepcopy(state.method.encoder)(views[0])
+    for one in (state.copy(), state):
+        outputs = train_step(one, [views])[1]
+        torch.testing.assert_close(outputs, {"representations": expected, "projections": expected})
+        state.join_views()
+    assert not state.method.encoder._forward_hooks
+
+
+def test_terms_are_means_over_the_groups(tmp_path: Path) -> None:
+    """Check that scalars beside the loss become metrics, and that a method knows its settings and its update."""
+    result = "self.weight * distance, {'distance': distance, 'when': torch.tensor(self.step / self.total)}"
+    state = start(write(tmp_path, result=result), statistics=4)
+    for step in range(3):
+        loss = train_step(state, [noise_views(4, step), noise_views(4, 9)])[0]
+    metrics = state.last_update_metrics(loss)
+    assert metrics["loss_distance"] == pytest.approx(metrics["loss"] / 3, rel=1e-12)
+    assert metrics["loss_when"] == 2 / 16
+
+
+@pytest.mark.parametrize(
+    ("group", "rate", "decay"),
+    [("", 0.5, 0.1), ("multiplier=3", 1.5, 0.1), ("decays=False", 0.5, 0), ("constant_rate=True", 1, 0.1)],
+)
+def test_parameter_groups(group: str, rate: float, decay: float, tmp_path: Path) -> None:
+    """Compare a step of SGD in the middle of the cosine with its formula, for a part in a group and for the rest."""
+    path = write(tmp_path, f"self.parameter_groups = {{'head': ParameterGroup({group})}}")
+    state = start(path, name="sgd", trust=None, weight_decay=0.1)
+    parts = [(state.method.head.weight, rate, decay), (next(state.method.encoder.parameters()), 0.5, 0.1)]
+    before, state.step = [weight.detach().clone() for weight, _, _ in parts], 8
+    train_step(state, [noise_views(8)])
+    for old, (weight, factor, weight_decay) in zip(before, parts, strict=True):
+        expected = old - factor / 32 * 1.9 * (weight.grad + weight_decay * old)  # Nesterov's first step
+        torch.testing.assert_close(weight.detach(), expected, rtol=1e-10, atol=1e-14)
+
+
+@pytest.mark.parametrize(
+    ("setup", "result", "problem"),
+    [
+        ("1 / 0", "distance", r"mine.py: line 8 \(1 / 0\): ZeroDivisionError"),
+        ("del self.encoder", "distance", r"mine.py: Mine holds no encoder; keep it"),
+        ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", r"Mine: parameter_groups: 'haed' names no"),
+        ("", "distance + c", r"mine.py: line 12 \(return distance \+ c\): NameError"),
+        ("", "distance, {'term': 1.0}", r"mine.py: beside the loss, return only tensors by name"),
+        ("", "distance, {'projections': a[:2]}", r"mine.py: 'projections' must have a row for each of the 8 images"),
+        ("", "a", r"mine.py: must return a scalar"),
+    ],
+)
+def test_mistakes_of_a_module(setup: str, result: str, problem: str, tmp_path: Path) -> None:
+    """Check that each mistake gives one sentence, at the latest in the first update."""
+    with pytest.raises(ConfigError, match=problem):
+        train_step(start(write(tmp_path, setup, result)), [noise_views(8)])
+
+
+def cosine(a: Tensor, b: Tensor) -> float:
+    """Return the cosine of two vectors, without torch."""
+    x, y = a.tolist(), b.tolist()
+    return sum(u * v for u, v in zip(x, y, strict=True)) / math.hypot(*x) / math.hypot(*y)
+
+
+def test_simsiam_equals_its_formula() -> None:
+    """Compare the loss with Equation 4 of the paper, and the gradient with that for constant targets."""
+    method, views = start(EXAMPLE_METHODS["simsiam"]).method, noise_views(8)
+    z1, z2 = (method.online(view)[1] for view in views)
+    p1, p2 = method.predictor(z1), method.predictor(z2)
+    loss = method.loss(*views)[0]
+    assert loss.item() == pytest.approx(-sum(map(cosine, [*p1, *p2], [*z2, *z1])) / 16, rel=1e-10)
+    targets = [torch.tensor(z.tolist()) for z in (*z2, *z1)]
+    expected = -sum(p @ z / p.norm() / z.norm() for p, z in zip([*p1, *p2], targets, strict=True)) / 16
+    torch.testing.assert_close(*(torch.autograd.grad(one, next(method.parameters())) for one in (loss, expected)))
+
+
+def test_moco_equals_its_algorithm() -> None:
+    """Compare three updates with Algorithm 1 of the first MoCo paper: loss, moving average and queue."""
+    state = start(EXAMPLE_METHODS["moco"])
+    method = state.method
+    method.queue = method.queue[:12].clone()  # the second update drops some keys of the first
+    queue = list(method.queue.clone())
+    for step in range(3):
+        views = noise_views(8, step)
+        with torch.no_grad():
+            queries, keys = method.online(views[0]), method.target(views[1])
+        expected = 0.0
+        for query, key in zip(queries, keys, strict=True):
+            scores = [math.exp(cosine(query, other) / 0.2) for other in (key, *queue)]
+            expected -= math.log(scores[0] / sum(scores)) / 8
+        old = [weight.clone() for weight in method.target.parameters()]
+        assert train_step(state, [views])[0].item() == pytest.approx(expected, rel=1e-10)
+        averages = [0.9 * one + 0.1 * new for one, new in zip(old, method.online.parameters(), strict=True)]
+        torch.testing.assert_close(list(method.target.parameters()), averages, rtol=1e-10, atol=1e-14)
+        queue = [*keys, *queue][:12]
+
+
+@pytest.mark.slow
+def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Compare SimSiam, MoCo, Barlow Twins and VICReg with another implementation."""
+    monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")
+    losses = pytest.importorskip("lightly.loss")
+    methods, views = (
+        {name: start(EXAMPLE_METHODS[name]).method for name in ("simsiam", "moco", "barlow_twins", "vicreg")},
+        noise_views(8),
+    )
+    ours = {name: method.loss(*views)[0].item() for name, method in methods.items()}
+    z = {name: [methods[name].online(view)[1] for view in views] for name in ("simsiam", "barlow_twins", "vicreg")}
+    similarity, moco = losses.NegativeCosineSimilarity(), methods["moco"]
+    p1, p2 = map(methods["simsiam"].predictor, z["simsiam"])
+    contrast = losses.NTXentLoss(temperature=0.2, memory_bank_size=tuple(moco.queue.shape))
+    contrast.memory_bank.bank = moco.queue.clone()
+    theirs = {
+        "simsiam": (similarity(p1, z["simsiam"][1]) + similarity(p2, z["simsiam"][0])) / 2,
+        "moco": contrast(moco.online(views[0]), moco.target(views[1])),
+        # lightly adds 1e-5 to each variance, which the paper's formula does not; large projections make that negligible
+        "barlow_twins": 0.024 * losses.BarlowTwinsLoss()(*(1e5 * one for one in z["barlow_twins"])),
+        # lightly halves the term of the variances, as the released code does, but not the paper's Algorithm 1
+        "vicreg": losses.VICRegLoss(mu_param=50.0)(*z["vicreg"]),
+    }
+    assert ours == pytest.approx({name: loss.item() for name, loss in theirs.items()}, rel=1e-10)
