@@ -14,6 +14,9 @@ pretrain:
   data.views.second.crop_area: {value: [0.4, 1.0]}
   data.views.first.flip: {value: 0.0}   # most mirrored digits are no longer digits
   data.views.second.flip: {value: 0.0}
+  data.views.further.*.crop_area: {value: [0.25, 0.6]}   # not tuned
+  data.views.further.*.flip: {value: 0.0}
+  data.views.further.*.multiple_of: {value: 4}
   model.encoder:
     table: {resnet50: resnet_tiny, resnet101: resnet_tiny, resnet152: resnet_tiny, resnet200: resnet_tiny, resnet18: resnet_tiny}
   model.width: {table: {1: 1, 2: 2, 3: 2, 4: 2}}

@@ -19,6 +19,7 @@ from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.pretraining_checks import ENCODER_NAMES
 
 PRECISION_VARIABLE = "HARNESS_PRECISION"
+EVERY_NAME = ".*."  # in the key of a conversion, this stands for each entry of a mapping, which may have none
 SELECTABLE_PRECISIONS = ("bfloat16", "float16", "float32")
 
 
@@ -157,14 +158,15 @@ def apply_profile(
     tuned = set()
     for key, rules in conversions.items():
         for conversion, where in rules:
-            for needed in (key, *conversion.when):
-                if not (config.has(needed) and unchanged.has(needed)):
-                    raise ConfigError(
-                        f"{where}: {needed}: the {kind} has no such key", unchanged.suggest(needed) or None
-                    )
+            needed = [*conversion.when] if EVERY_NAME in key else [key, *conversion.when]
+            _check_keys(needed, config, unchanged, where, kind)
         if (rule := next((rule for rule in rules if _applies(rule[0], at_paper_scale)), None)) is None:
             continue
         conversion, where = rule
+        if EVERY_NAME in key:
+            for named in _keys_for_every_name(config, key):
+                config.set(named, convert_value(config.get(named), None, conversion, f"{where}: {named}"), where)
+            continue
         if not _applies(conversion, unchanged):
             tuned.add(key)
         value = config.get(key)
@@ -175,6 +177,20 @@ def apply_profile(
         if value is not None or conversion.value is not None:
             config.set(key, convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)
     return tuned
+
+
+def _check_keys(keys: list[str], config: LayeredConfig, unchanged: LayeredConfig, where: str, kind: str) -> None:
+    for key in keys:
+        if not (config.has(key) and unchanged.has(key)):
+            raise ConfigError(f"{where}: {key}: the {kind} has no such key", unchanged.suggest(key) or None)
+
+
+def _keys_for_every_name(config: LayeredConfig, pattern: str) -> list[str]:
+    """Return the keys of `config` that a key such as `data.views.further.*.flip` stands for."""
+    section, _, setting = pattern.partition(EVERY_NAME)
+    entries = config.get(section) if config.has(section) else None
+    keys = [f"{section}.{name}.{setting}" for name in entries] if isinstance(entries, Mapping) else []
+    return [key for key in keys if config.has(key)]
 
 
 def apply_chosen_precision(config: LayeredConfig) -> None:

@@ -30,13 +30,16 @@ def read_views(name: str, where: str | None = None) -> YamlDocument:
     chain = read_with_bases("views", name, where)
     views: dict[str, Any] = {}
     for document in reversed(chain):
-        for view, settings in document.data.items():
-            inherited = views.get(view)
-            mergeable = isinstance(inherited, dict) and isinstance(settings, dict)
-            views[view] = inherited | settings if mergeable else settings
+        views = _merge_settings(views, document.data)
     views.pop("extends", None)
     lines = {key: line for document in reversed(chain) for key, line in document.lines.items()}
     return _ExtendedDocument(chain[0].path, views, lines, chain)
+
+
+def _merge_settings(inherited: Any, own: Any) -> Any:
+    if not (isinstance(inherited, dict) and isinstance(own, dict)):
+        return own
+    return inherited | {name: _merge_settings(inherited.get(name), value) for name, value in own.items()}
 
 
 def resolve_pretraining_views(config: LayeredConfig) -> LayeredConfig:

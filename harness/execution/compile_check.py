@@ -161,6 +161,7 @@ def _facts(task: Pretraining, device: torch.device) -> dict[str, object]:
         "model": to_json_value(spec.model),
         "objective": to_json_value(spec.objective),
         "image_size": spec.data.image_size,
+        **({"view_sizes": [size for _, size in spec.sized_views()]} if spec.data.views.further else {}),
         "precision": spec.precision,
         "microbatch": plan.microbatch,
         "groups": plan.groups_per_rank,

@@ -6,12 +6,14 @@ import math
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any, ClassVar
 
 import torch
 from torch import Tensor, nn
 
 from harness.models.encoder import Encoder
+from harness.models.norm import ViewsInBatch
 
 # tensors with one row for each image, for the metrics and for `after_update`; they pass no gradient
 Outputs = dict[str, Tensor]
@@ -56,7 +58,8 @@ class Method(nn.Module):
         step, total: the number of the current update, counted from 0, and the number of all updates.
         parameter_groups: how the optimizer treats parts of the method, by names such as `online.projector`.
         autocast: returns the context in which networks compute; losses are computed outside of it.
-        joins_views: whether `run_network` passes all views in one batch, in which each has its own batch statistics.
+        joins_views: whether `run_network` passes views of one size in one batch; each keeps its own batch statistics.
+        views_in_batch: tells the batch norms how many views such a batch has.
 
     """
 
@@ -74,6 +77,7 @@ class Method(nn.Module):
         self.parameter_groups: dict[str, ParameterGroup] = {}
         self.autocast: Callable[[], AbstractContextManager[object]] = nullcontext
         self.joins_views = False
+        self.views_in_batch = ViewsInBatch()
 
     def loss(self, *args: Any, **kwargs: Any) -> tuple[Tensor, Outputs]:
         """Return the mean loss of images that share batch statistics, and the outputs from which metrics follow."""
@@ -110,12 +114,19 @@ class Method(nn.Module):
 
     def run_network(self, network: nn.Module, *views: Tensor) -> list[Any]:
         """Return the network's output for each view, in the views' dtype; an output is a tensor or a tuple of them."""
-        batches = [torch.cat(views)] if self.joins_views else views
         with self.autocast():
-            outputs = [network(batch) for batch in batches]
+            if self.joins_views:
+                outputs = [self._run_joined(network, *alike) for _, alike in groupby(views, Tensor.size)]
+            else:
+                outputs = [(network(view), 1) for view in views]
         per_view: list[Any] = []
-        for output in outputs:
+        for output, count in outputs:
             tensors = [tensor.to(views[0].dtype) for tensor in (output if isinstance(output, tuple) else [output])]
-            parts = [tensor.chunk(len(views)) if self.joins_views else (tensor,) for tensor in tensors]
+            parts = [tensor.chunk(count) if count > 1 else (tensor,) for tensor in tensors]
             per_view += zip(*parts, strict=True) if isinstance(output, tuple) else parts[0]
         return per_view
+
+    def _run_joined(self, network: nn.Module, *views: Tensor) -> tuple[Any, int]:
+        """Return the output for views of one size in one batch, and their number."""
+        with self.views_in_batch.set_to(len(views)):
+            return network(torch.cat(views)), len(views)

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import copy
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Literal, TypeVar
 
 import torch
@@ -26,6 +27,22 @@ from harness.core.devices import is_accelerator
 Norm = Literal["batch", "group"]
 N = TypeVar("N", bound=nn.Module)
 BATCH_STATISTICS = ("seen_means", "seen_variances", "seen_count")
+
+
+class ViewsInBatch:
+    """The number of views in the batch that is passing through a network, which all its batch norms read."""
+
+    def __init__(self) -> None:
+        self.count = 1
+
+    @contextmanager
+    def set_to(self, count: int) -> Iterator[None]:
+        """Return a context in which a batch consists of `count` views, one after the other."""
+        before, self.count = self.count, count
+        try:
+            yield
+        finally:
+            self.count = before
 
 
 class BatchNorm(nn.Module):
@@ -54,7 +71,7 @@ class BatchNorm(nn.Module):
         self.register_buffer("running_mean", torch.zeros(features))
         self.register_buffer("running_var", torch.ones(features))
         self.group: dist.ProcessGroup | None = None
-        self.views = 1
+        self.views = ViewsInBatch()
         # For each view, the tensors in SEEN hold the sum of the batch means and the sum of the batch variances since
         # the last call of `update_running_stats`, and the number of batches. The variances are biased, as in haiku,
         # while torch uses unbiased variances. The state_dict does not contain the tensors in SEEN. The number of
@@ -67,16 +84,22 @@ class BatchNorm(nn.Module):
         if not self.training:
             mean, variance = self.running_mean, self.running_var
             return F.batch_norm(x, mean, variance, self.weight, self.bias, False, 0.0, self.eps)
+        views = self.views.count
         if self.group is None and not torch.compiler.is_compiling():
-            if self.views == 1:  # the backward pass of `chunk` would copy the gradient, even for a single part
+            if views == 1:  # the backward pass of `chunk` would copy the gradient, even for a single part
                 return self._one_view(x, 0)
-            return torch.cat([self._one_view(part, view) for view, part in enumerate(x.chunk(self.views))])
-        y, mean, variance = normalise_views(x, self.weight, self.bias, self.eps, self.views, self.group)
+            rows = len(self.seen_count)
+            return torch.cat([self._one_view(part, view % rows) for view, part in enumerate(x.chunk(views))])
+        y, mean, variance = normalise_views(x, self.weight, self.bias, self.eps, views, self.group)
         with torch.no_grad():
+            # `isfinite(mean)` serves as a 1 that torch.compile can add in the kernel that already reads the mean
+            counted, rows = torch.isfinite(mean), len(self.seen_count)
+            if views != rows:  # the running statistics need only the sum over all rows
+                sums = (each.sum(0, keepdim=True) for each in (mean, variance, counted))
+                mean, variance, counted = (F.pad(total, (0, 0, 0, rows - 1)) for total in sums)
             self.seen_means += mean
             self.seen_variances += variance
-            # `isfinite(mean)` serves as a 1 that torch.compile can add in the kernel that already reads the mean
-            self.seen_count += torch.isfinite(mean)
+            self.seen_count += counted
         return y
 
     def _one_view(self, x: Tensor, view: int) -> Tensor:
@@ -179,12 +202,12 @@ def set_momentum(module: nn.Module, momentum: float) -> None:
         m.momentum = momentum
 
 
-def set_views_per_batch(module: nn.Module, views: int) -> None:
-    """Tell every BatchNorm in `module` that a batch contains `views` views, one after the other."""
+def set_views_per_batch(module: nn.Module, views: ViewsInBatch, usual: int) -> None:
+    """Let every BatchNorm in `module` read the number of views from `views`; `usual` views need the fewest kernels."""
     for layer in find_batch_norms(module):
         layer.views = views
         for name in BATCH_STATISTICS:
-            setattr(layer, name, getattr(layer, name).new_zeros(views, layer.weight.numel()))
+            setattr(layer, name, getattr(layer, name).new_zeros(usual, layer.weight.numel()))
 
 
 def set_process_group(module: nn.Module, group: dist.ProcessGroup | None) -> None:

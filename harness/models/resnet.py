@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -17,7 +18,7 @@ from torch.nn import functional as F
 from torch.utils.checkpoint import checkpoint
 
 from harness.models.encoder import Encoder
-from harness.models.norm import Norm, StandardisedConv2d, build_norm
+from harness.models.norm import BatchNorm, Norm, StandardisedConv2d, ViewsInBatch, build_norm
 
 
 class Convolution(nn.Conv2d):
@@ -182,10 +183,11 @@ class ResNet(Encoder):
         x = x.contiguous(memory_format=torch.channels_last)
         stem = (x, self.conv1, self.bn1, self.pool)
         if self.recomputes and torch.is_grad_enabled():
-            x = _run_with_recomputation(self.stem, *stem)
+            views = self.bn1.views if isinstance(self.bn1, BatchNorm) else ViewsInBatch()
+            x = _run_with_recomputation(self.stem, views, *stem)
             for name in stages:
                 for block in self.get_submodule(name).children():
-                    x = _run_with_recomputation(block, x)
+                    x = _run_with_recomputation(block, views, x)
             return x
         x = self.stem(*stem)
         for name in stages:
@@ -193,14 +195,15 @@ class ResNet(Encoder):
         return x
 
 
-def _run_with_recomputation(part: nn.Module, *inputs: Any) -> Tensor:
+def _run_with_recomputation(part: nn.Module, views: ViewsInBatch, *inputs: Any) -> Tensor:
     """Execute a part of the network, and keep only its input; the backward pass executes the part again.
 
     If a layer is executed again in the backward pass, batch norm records the same statistics twice, which does not
     change their mean.
     """
+    contexts = nullcontext(), views.set_to(views.count)  # the second pass must divide the batch like the first
     # do not save the state of the random generator: this would wait for the GPU, and encoders use no random numbers
-    y: Tensor = checkpoint(part, *inputs, use_reentrant=False, preserve_rng_state=False)
+    y: Tensor = checkpoint(part, *inputs, use_reentrant=False, preserve_rng_state=False, context_fn=lambda: contexts)
     return y
 
 

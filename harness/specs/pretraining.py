@@ -26,7 +26,7 @@ from harness.specs.costs import (
 from harness.specs.datasets import DATASETS
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.own_method import MethodSource
-from harness.specs.views import ViewPair
+from harness.specs.views import ViewPair, ViewSpec
 
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
 REHEARSED_EPOCHS = 2
@@ -242,15 +242,11 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             objective = replace(objective, temperature=None, scaled=True)
         if not objective.predictor or objective.predictor_fit == "least_squares":
             model = replace(model, predictor=None)
-        views = ViewPair(first=self.data.views.first.canonical(), second=self.data.views.second.canonical())
+        views = self.data.views.canonical()
         return replace(self, objective=objective, model=model, data=replace(self.data, views=views))
 
     def effective_settings(self) -> Spec:
-        size, grey = self.data.image_size, DATASETS[self.data.dataset].grey
-        views = ViewPair(
-            first=self.data.views.first.without_no_ops(size, grey),
-            second=self.data.views.second.without_no_ops(size, grey),
-        )
+        views = self.data.views.without_no_ops(self.data.image_size, DATASETS[self.data.dataset].grey)
         return replace(self, data=replace(self.data, views=views)).canonical()
 
     @property
@@ -296,13 +292,16 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
 
         Each of the two views passes forward and backward through the online network, and forward through the target
         network if the target has its own weights. A backward pass counts as two forward passes. Supervised training has
-        a single view, which passes through the encoder and a classifier.
+        a single view, which passes through the encoder and a classifier. Further views pass through the online
+        network only.
         """
         shape = self._workload_shape()
         encoder, forward = costs.encoder_cost(shape)
         online, target = self._parameters(costs)
         passed = forward - encoder.parameters  # projector and predictor need one multiply-add for each parameter
         per_image = self._view_count * (3 * (passed + online) + (passed + target) * bool(target))
+        for further in self._further_shapes():
+            per_image += 3 * (costs.encoder_cost(further)[1] - encoder.parameters + online)
         images = self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split)
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
         checkpoint = 2 * online + target
@@ -322,16 +321,26 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         online, target = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
         state = PARAMETER_BYTES * (2 * online + target + similarities)
-        activations = costs.activation_bytes(shape) * ACTIVATION_FRACTIONS[self.precision]
+        shapes = self._view_count * [shape] + self._further_shapes()
+        activations = sum(map(costs.activation_bytes, shapes)) * ACTIVATION_FRACTIONS[self.precision]
         activations *= costs.encoder(shape).recomputed if recomputes else 1
-        passes = images * (self._view_count * activations + costs.transient_bytes(shape))
+        passes = images * (activations + costs.transient_bytes(shape))
         return state + max(passes, undo_bytes(self.precision, online))
 
     def _workload_shape(self) -> WorkloadShape:
         return WorkloadShape(self.kind, self.cost_name, self.data.image_size, self.precision)
 
+    def _further_shapes(self) -> list[WorkloadShape]:
+        return [self._workload_shape()._replace(image_size=size) for _, size in self.sized_views()[2:]]
+
+    def sized_views(self, image_size: int | None = None) -> list[tuple[ViewSpec, int]]:
+        """Return the views that the method gets, each with its size in pixels; `image_size` replaces the run's."""
+        views = self.data.views.with_sizes(image_size or self.data.image_size)
+        return views[:1] if self.objective.name == "supervised" else views
+
     @property
     def _view_count(self) -> int:
+        """The number of views without the further ones."""
         return 1 if self.objective.name == "supervised" else 2
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:

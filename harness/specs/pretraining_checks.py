@@ -27,6 +27,7 @@ def check_pretrain(spec: PretrainSpec) -> None:
         raise StructureError("model.width", f"must be 1 to {MAX_WIDTH}, not {spec.model.width}")
     check_view(spec.data.views.first, "data.views.first")
     check_view(spec.data.views.second, "data.views.second")
+    _check_further_views(spec)
     if (spec.objective.name == "own") != (spec.objective.method is not None):
         raise StructureError("objective.name", "is own if, and only if, a sweep names the file of a method")
     if spec.objective.name == "supervised":
@@ -53,6 +54,19 @@ def _check_encoder(spec: PretrainSpec) -> None:
     for name, usual in {"width": width, **BACKBONE_INITIALISATION}.items():
         if getattr(model, name) != usual:
             raise StructureError(f"model.{name}", f"applies only to our ResNets with random weights; set it to {usual}")
+
+
+def _check_further_views(spec: PretrainSpec) -> None:
+    for name, views in spec.data.views.further.items():
+        key = f"data.views.further.{name}"
+        check_view(views, key)
+        check_within(views.count, math.inf, f"{key}.count")
+        if not 0 < views.size <= 1:
+            raise StructureError(f"{key}.size", f"must be a fraction of data.image_size, up to 1, not {views.size}")
+        if views.multiple_of < 1:
+            raise StructureError(f"{key}.multiple_of", f"must be at least 1, not {views.multiple_of}")
+        if views.count and spec.objective.name != "own":
+            raise StructureError(key, "this loss takes no further views; use a method that is a class, or other views")
 
 
 def _check_objective(spec: PretrainSpec) -> None:

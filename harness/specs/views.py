@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from typing import Self
 
 from harness.specs.base import neutral
 
@@ -43,7 +44,7 @@ class ViewSpec:
     operations: int = neutral(0)
     magnitude: int = neutral(0)
 
-    def canonical(self) -> ViewSpec:
+    def canonical(self) -> Self:
         """Reset the parameters of all operations that the view never applies, because they have no effect."""
         view = self
         if view.jitter == 0.0:
@@ -52,7 +53,7 @@ class ViewSpec:
             view = replace(view, magnitude=0)
         return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
 
-    def without_no_ops(self, image_size: int, grey: bool) -> ViewSpec:
+    def without_no_ops(self, image_size: int, grey: bool) -> Self:
         """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
 
         Changing the saturation or hue of a grey pixel has no effect, and conversion to grayscale only multiplies the
@@ -68,8 +69,52 @@ class ViewSpec:
 
 
 @dataclass(frozen=True, kw_only=True)
+class FurtherViews(ViewSpec):
+    """Several views of each image that have the same size and augmentations, such as the local crops of DINO.
+
+    Attributes:
+        count: the number of these views; each has its own random numbers.
+        size: their height and width, as a fraction of `data.image_size`.
+        multiple_of: the number of pixels to whose nearest multiple the size is rounded, such as a ViT's patch size.
+
+    """
+
+    count: int
+    size: float
+    multiple_of: int = 1
+
+    def pixels(self, image_size: int) -> int:
+        """Return the height and width in pixels, if the first two views have `image_size`."""
+        return self.multiple_of * max(1, round(self.size * image_size / self.multiple_of))
+
+
+@dataclass(frozen=True, kw_only=True)
 class ViewPair:
-    """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'."""
+    """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'.
+
+    Attributes:
+        further: more views for a user's own method, by name; they follow the second view in the order of their names.
+
+    """
 
     first: ViewSpec
     second: ViewSpec
+    further: dict[str, FurtherViews] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
+
+    def with_sizes(self, image_size: int) -> list[tuple[ViewSpec, int]]:
+        """Return every view of an image, with its height and width in pixels."""
+        views = [(self.first, image_size), (self.second, image_size)]
+        for _, further in sorted(self.further.items()):
+            views += further.count * [(further, further.pixels(image_size))]
+        return views
+
+    def canonical(self) -> ViewPair:
+        """Reset what has no effect, and leave out further views whose count is 0."""
+        further = {name: views.canonical() for name, views in self.further.items() if views.count}
+        return ViewPair(first=self.first.canonical(), second=self.second.canonical(), further=further)
+
+    def without_no_ops(self, image_size: int, grey: bool) -> ViewPair:
+        """Apply `ViewSpec.without_no_ops` to every view, at its own size."""
+        further = {name: views.without_no_ops(views.pixels(image_size), grey) for name, views in self.further.items()}
+        first, second = (view.without_no_ops(image_size, grey) for view in (self.first, self.second))
+        return ViewPair(first=first, second=second, further=further)

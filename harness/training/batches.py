@@ -111,7 +111,10 @@ class TrainingBatch:
 
 
 class ViewFeed(BatchFeed[TrainingBatch]):
-    """Loads and augments the batches that the spec of a training describes."""
+    """Loads and augments the batches that the spec of a training describes.
+
+    `sizes` holds the height and width of each view; by default, all have the spec's image size.
+    """
 
     def __init__(
         self,
@@ -119,11 +122,12 @@ class ViewFeed(BatchFeed[TrainingBatch]):
         views: tuple[ViewSpec, ...],
         dataset: Dataset,
         ranks: Ranks,
+        sizes: tuple[int, ...] | None = None,
     ) -> None:
         split = spec.training_split
         super().__init__(dataset.image_numbers(split), spec.seed, ranks)
         self._spec, self._view_specs, self._dataset, self._threads = spec, views, dataset, ranks.threads
-        self._indices, size = dataset.positions(split), spec.data.image_size
+        self._indices, size = dataset.positions(split), sizes or spec.data.image_size
         self._loader = Loader(dataset.beton_path(split), ranks.plan.microbatch, size, ranks.threads, ranks.device)
 
     def close(self) -> None:
@@ -162,6 +166,16 @@ class ViewFeed(BatchFeed[TrainingBatch]):
 def noise_images(shape: tuple[int, ...], seed: int, device: torch.device, dtype: torch.dtype) -> Tensor:
     """Return random numbers that are distributed like normalised images; torch's global random numbers are not used."""
     return torch.randn(shape, generator=torch.Generator(device).manual_seed(seed), device=device, dtype=dtype)
+
+
+def noise_groups(
+    sizes: list[int], groups: int, images: int, seed: int, device: torch.device, dtype: torch.dtype
+) -> list[tuple[Tensor, ...]]:
+    """Return noise in place of `TrainingBatch.groups`, for views of these sizes."""
+    lengths = [groups * images * 3 * size * size for size in sizes]
+    parts = noise_images((sum(lengths),), seed, device, dtype).split(lengths)
+    views = [part.view(groups, images, 3, size, size) for part, size in zip(parts, sizes, strict=True)]
+    return list(zip(*views, strict=True))
 
 
 # A function that prepares an image. Its arguments are the epoch, the index of the image in the original dataset, the

@@ -20,7 +20,7 @@ from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.training import collapse_diagnostics, invariants
-from harness.training.batches import TrainingBatch, ViewFeed, noise_images
+from harness.training.batches import TrainingBatch, ViewFeed, noise_groups
 from harness.training.checkpoint import save_encoder
 from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
@@ -67,6 +67,7 @@ def build_pretraining_state(
     backbone = spec.describe_backbone()
     encoder = None if backbone is None else build_initial_backbone(backbone, runs)
     method = build_method(spec, classes, method_file, encoder).to(ranks.device, parameter_dtype(spec.precision))
+    method.views = len(spec.sized_views())
     return TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
 
 
@@ -94,7 +95,8 @@ class Pretraining:
         images = len(dataset.image_numbers(spec.training_split))
         self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file, runs)
         self.total, method = self.state.total, self.state.method
-        self._feed = ViewFeed(spec, (spec.data.views.first, spec.data.views.second)[: method.views], dataset, ranks)
+        views, sizes = zip(*spec.sized_views(), strict=True)
+        self._feed = ViewFeed(spec, views, dataset, ranks, sizes)
         self._first_updates = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, method)
         self._online_knn = None if method.uses_labels else online_knn
         self._classifier = None
@@ -128,12 +130,12 @@ class Pretraining:
     def trial_update(self, state: TrainingState, number: int, image_size: int | None = None) -> Tensor:
         """Execute an update of `state` on random noise, as in the middle of the training, and return its loss."""
         plan, method, device = self.ranks.plan, state.method, self.ranks.device
-        shape = (method.views, plan.groups_per_rank, plan.microbatch, 3, *2 * [image_size or self.spec.data.image_size])
-        views = noise_images(shape, number, device, parameter_dtype(self.spec.precision))
+        sizes, dtype = [size for _, size in self.spec.sized_views(image_size)], parameter_dtype(self.spec.precision)
+        groups = noise_groups(sizes, plan.groups_per_rank, plan.microbatch, number, device, dtype)
         labels = [torch.arange(plan.microbatch, device=device) % 2] if method.uses_labels else []
         state.step = self.total // 2 + number
         self._seed_random_layers(state.step)
-        return train_step(state, [(*group, *labels) for group in zip(*views, strict=True)])[0]
+        return train_step(state, [(*group, *labels) for group in groups])[0]
 
     def _seed_random_layers(self, step: int) -> None:
         if self.state.may_skip_layers:  # our own networks draw no random numbers, and seeding takes the host's time

@@ -56,7 +56,8 @@ class TrainingState:
         method.autocast = partial(autocast_networks, precision, ranks.device)
         method.gather, method.offset, method.gather_all = ranks.gather, ranks.plan.offset, ranks.gather_all
         norm.set_process_group(method, ranks.group)
-        if ranks.group is not None:  # each layer then sends the statistics of all views in one message
+        # joined, each layer sends the statistics of all views in one message, and many small views keep a GPU busy
+        if ranks.group is not None or (method.views > 2 and not self.batch_norms):
             self.join_views()
 
     @property
@@ -89,10 +90,10 @@ class TrainingState:
         return self.ranks.average_gradients(self.trained_parameters(), in_same_order=not self.may_skip_layers)
 
     def join_views(self) -> None:
-        """From now on, pass all views through each network in a single batch, each with its own statistics."""
+        """From now on, pass the views of one size through a network in one batch, each with its own statistics."""
         if self.method.views > 1:
             self.method.joins_views = True
-            norm.set_views_per_batch(self.method, self.method.views)
+            norm.set_views_per_batch(self.method, self.method.views_in_batch, usual=2)
 
     def last_update_metrics(self, loss: Tensor) -> dict[str, float]:
         """Return the metrics of the last update, given its loss in this process; raise Diverged if it is not finite."""

@@ -58,13 +58,13 @@ def views() -> list[Tensor]:
 def passed(net: Net, views: list[Tensor], group: dist.ProcessGroup | None = None, *, way: str, together: bool) -> Found:
     """Return outputs, gradients and running statistics after the forward and backward pass of an update."""
     made = copy.deepcopy(net)
-    set_views_per_batch(made, VIEWS if together else 1)
+    method = Method()
+    set_views_per_batch(made, method.views_in_batch, VIEWS if together else 1)
     set_process_group(made, group)
     if way == "compiled":  # traced by torch.compile, but executed without generated kernels
         for part in (made.block, made.head):
             part.compile(fullgraph=True, dynamic=False, backend="eager")
     leaves = [view.clone().requires_grad_() for view in views]
-    method = Method()
     method.joins_views = together
     outputs = method.run_network(made, *leaves)
     sum(output.sin().sum() for output in outputs).backward()  # type: ignore[union-attr]  # sum() gives a tensor

@@ -70,20 +70,28 @@ def crop_batch(pixels: _Bytes, boxes: _Integers, out: _Bytes) -> None:
 
 
 @kernel
+def crop_views(pixels: _Bytes, boxes: _Integers, sizes: _Integers, out: _Bytes) -> None:
+    """Cut boxes (top, left, height, width, flip) from one image, and write the crops to `out` one after the other."""
+    start = 0
+    for i in range(len(boxes)):
+        box, size = boxes[i], sizes[i]
+        end = start + 3 * size * size
+        crop_and_resize(pixels, box[0], box[1], box[2], box[3], box[4], out[start:end].reshape(size, size, 3))
+        start = end
+
+
+@kernel
 def decode_and_crop(
-    data: _Bytes, height: int, width: int, boxes: _Integers, out: _Bytes, scratch: _Bytes, handle: int
+    data: _Bytes, height: int, width: int, boxes: _Integers, sizes: _Integers, out: _Bytes, scratch: _Bytes, handle: int
 ) -> int:
-    """Decode a JPEG file once and cut boxes (top, left, height, width, flip) from it.
+    """Decode a JPEG file once and cut boxes from it, as `crop_views` does.
 
     Returns the result of `turbojpeg.decode`, which is 0 if the image was decoded. `scratch` is memory for the decoded
     image, and needs at least 4 bytes per pixel.
     """
     status = turbojpeg.decode(handle, data, height, width, scratch)
     if status == 0:
-        pixels = scratch[: height * width * 4].reshape(height, width, 4)
-        for i in range(len(boxes)):
-            box = boxes[i]
-            crop_and_resize(pixels, box[0], box[1], box[2], box[3], box[4], out[i])
+        crop_views(scratch[: height * width * 4].reshape(height, width, 4), boxes, sizes, out)
     return status
 
 

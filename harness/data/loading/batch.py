@@ -18,6 +18,8 @@ from harness.data.storage.targets import decode_labels
 from harness.specs.datasets import RecordType
 
 Integers = NDArray[np.int64]
+# the height and width of the crops in pixels: one number for all views, or one for each view
+CropSize = int | tuple[int, ...]
 
 # A function that draws the random parameters of views for some images. Its arguments are each image's index in the
 # requested sequence, position in the file, height and width.
@@ -29,12 +31,13 @@ class BatchRequest:
     """A request to load a batch.
 
     `positions` holds the images' positions in the file. `offset` is the range of the images' indices in the requested
-    sequence of images.
+    sequence of images. `sizes` holds the height and width of each view.
     """
 
     offset: range
     positions: Integers
     view_params: tuple[ViewParams, ...]
+    sizes: tuple[int, ...]
 
     @property
     def boxes(self) -> Integers:
@@ -43,23 +46,28 @@ class BatchRequest:
         return np.ascontiguousarray(np.array(views, dtype=np.int64).transpose(2, 0, 1))
 
 
-def batch_requests(beton: Beton, order: Integers, batch: int, draw_params: DrawViewParams) -> Iterator[BatchRequest]:
+def batch_requests(
+    beton: Beton, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
+) -> Iterator[BatchRequest]:
     """Divide the positions in `order` into batches, and yield a request for each batch; the last one may be smaller."""
     for start in range(0, len(order), batch):
         positions = order[start : start + batch]
         beton.verify(positions)
         offset = range(start, start + len(positions))
         params = draw_params(offset, positions, beton.heights[positions], beton.widths[positions])
-        yield BatchRequest(offset, positions, params)
+        sizes = (size,) * len(params) if isinstance(size, int) else size
+        if len(sizes) != len(params):
+            raise ValueError(f"a loader with {len(sizes)} sizes got the parameters of {len(params)} views")
+        yield BatchRequest(offset, positions, params, sizes)
 
 
 @dataclass(frozen=True)
 class Batch:
     """A batch of images: their crops, labels, augmentation parameters and targets.
 
-    `pixels` holds the crops of every image and view: uint8, (B, V, size, size, 3). `offset` is the range of the images'
-    indices in the requested sequence of images. `index` holds the index of each image in the dataset. `targets` is
-    empty for datasets that have only class labels.
+    `pixels` has a row of uint8 for each image, in which its crops of the `sizes` follow each other, so that one copy
+    brings all views to a device. `offset` is the range of the images' indices in the requested sequence of images.
+    `index` holds the index of each image in the dataset. `targets` is empty for datasets that have only class labels.
     """
 
     offset: range
@@ -68,11 +76,12 @@ class Batch:
     pixels: Tensor
     view_params: tuple[ViewParams, ...]
     targets: Sequence[bytes]
+    sizes: tuple[int, ...]
 
     @property
     def crops(self) -> tuple[Tensor, ...]:
         """Return the crops of the first view, the second view and so on: (B, size, size, 3) each."""
-        return self.pixels.unbind(1)
+        return split_crops(self.pixels, self.sizes)
 
     def to(self, device: torch.device) -> Batch:
         """Return the batch with its tensors on a device.
@@ -91,12 +100,18 @@ def assemble_batch(beton: Beton, request: BatchRequest, pixels: Tensor) -> Batch
     positions = request.positions
     targets = [beton.target(int(position)) for position in positions] if beton.has_targets else []
     index, label = (torch.from_numpy(x[positions]) for x in (beton.indices, beton.labels))
-    return Batch(request.offset, index, label, pixels, request.view_params, targets)
+    return Batch(request.offset, index, label, pixels, request.view_params, targets, request.sizes)
 
 
-def allocate_crops(request: BatchRequest, size: int) -> Tensor:
+def split_crops(pixels: Tensor, sizes: tuple[int, ...]) -> tuple[Tensor, ...]:
+    """Return the crops (..., size, size, 3) in the rows of a batch's `pixels`, without copying them."""
+    parts = pixels.split([3 * size * size for size in sizes], dim=-1)
+    return tuple(part.unflatten(-1, (size, size, 3)) for part, size in zip(parts, sizes, strict=True))
+
+
+def allocate_crops(request: BatchRequest) -> Tensor:
     """Allocate memory for the crops that a request describes."""
-    shape = (len(request.positions), len(request.view_params), size, size, 3)
+    shape = (len(request.positions), sum(3 * size * size for size in request.sizes))
     return allocate_host_tensor(shape, torch.uint8)
 
 

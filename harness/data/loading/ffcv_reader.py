@@ -47,6 +47,7 @@ from harness.data.augmentation import crop_numba
 from harness.data.loading.batch import (
     Batch,
     BatchRequest,
+    CropSize,
     DrawViewParams,
     Integers,
     allocate_crops,
@@ -83,8 +84,8 @@ class MultiViewDecoder(BytesDecoder):
     """A decoder for FFCV that decodes each image once and cuts all of its views from it.
 
     `generate_code` returns a function, which FFCV calls with the arguments (positions, memory, metadata, storage).
-    `memory` holds the output crops, the boxes to cut, the image sizes, an array that records failures, and the thread's
-    `JpegWorkspace`. The loader allocates this memory for each batch, so FFCV need not do it.
+    `memory` holds the output crops, the boxes to cut, the sizes of crops and images, an array that records failures,
+    and the thread's `JpegWorkspace`. The loader allocates this memory for each batch, so FFCV need not do it.
     """
 
     def __init__(self, encoding: str) -> None:
@@ -104,22 +105,20 @@ class MultiViewDecoder(BytesDecoder):
 
 
 def _decode_all(positions, memory, metadata, storage):  # type: ignore[no-untyped-def]
-    crops, boxes, heights, widths, failed, scratch, handle = memory
+    crops, boxes, sizes, heights, widths, failed, scratch, handle = memory
     for i in range(len(positions)):
         place = metadata[positions[i]]
         data = storage[0][place["ptr"] : place["ptr"] + place["size"]]
-        failed[i] = crop_numba.decode_and_crop(data, heights[i], widths[i], boxes[i], crops[i], scratch, handle)
+        failed[i] = crop_numba.decode_and_crop(data, heights[i], widths[i], boxes[i], sizes, crops[i], scratch, handle)
     return crops
 
 
 def _copy_all(positions, memory, metadata, storage):  # type: ignore[no-untyped-def]
-    crops, boxes, heights, widths, _failed, _scratch, _handle = memory
+    crops, boxes, sizes, heights, widths, _failed, _scratch, _handle = memory
     for i in range(len(positions)):
         place = metadata[positions[i]]
         pixels = storage[0][place["ptr"] : place["ptr"] + place["size"]].reshape((heights[i], widths[i], 3))
-        for view in range(boxes.shape[1]):
-            box = boxes[i, view]
-            crop_numba.crop_and_resize(pixels, box[0], box[1], box[2], box[3], box[4] != 0, crops[i, view])
+        crop_numba.crop_views(pixels, boxes[i], sizes, crops[i])
     return crops
 
 
@@ -145,10 +144,10 @@ class FfcvReader:
         self._threads: weakref.WeakSet[PrefetchThread] = weakref.WeakSet()
 
     def batches(
-        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
     ) -> Generator[Batch, None, None]:
         """Yield the images at the positions in `order` in batches, which a thread prepares in advance."""
-        thread = PrefetchThread(self, batch_requests(self.beton, order, batch, draw_params), size)
+        thread = PrefetchThread(self, batch_requests(self.beton, order, batch, size, draw_params))
         self._threads.add(thread)
         try:
             while (next_batch := thread.next_batch()) is not None:
@@ -205,8 +204,8 @@ class PrefetchThread(EpochIterator):
     Creating the object starts the thread.
     """
 
-    def __init__(self, reader: FfcvReader, requests: Iterator[BatchRequest], size: int) -> None:
-        self.reader, self.requests, self.size = reader, requests, size
+    def __init__(self, reader: FfcvReader, requests: Iterator[BatchRequest]) -> None:
+        self.reader, self.requests = reader, requests
         super().__init__(reader.loader, [])  # this call starts the thread, so every attribute must be set before it
 
     def run(self) -> None:
@@ -253,14 +252,15 @@ class PrefetchThread(EpochIterator):
         beton, positions, boxes = self.reader.beton, request.positions, request.boxes
         heights, widths = beton.heights[positions], beton.widths[positions]
         failed = np.zeros(len(positions), np.int64)
-        pixels = allocate_crops(request, self.size)
-        crops = pixels.numpy()
+        pixels = allocate_crops(request)
+        crops, sizes = pixels.numpy(), np.array(request.sizes, np.int64)
 
         def run(start: int, stage: Callable[..., object], node: int) -> None:
             part, workspace = slice(start, start + IMAGES_PER_TASK), self.reader.workspace()
             memory = (
                 crops[part],
                 boxes[part],
+                sizes,
                 heights[part],
                 widths[part],
                 failed[part],

@@ -20,7 +20,7 @@ import torch
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import usable_cores
-from harness.data.loading.batch import Batch, DrawViewParams, Integers
+from harness.data.loading.batch import Batch, CropSize, DrawViewParams, Integers
 from harness.data.loading.memory_reader import MemoryReader
 from harness.data.loading.torch_reader import TorchReader
 from harness.data.storage.beton import Beton
@@ -32,7 +32,7 @@ class BatchReader(Protocol):
     """The interface of all classes that read batches from a file."""
 
     def batches(
-        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
     ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches; each batch has its own memory."""
 
@@ -44,9 +44,9 @@ class Loader:
     """Loads batches from one .beton file in any order; the first batch may take longer, because code is compiled."""
 
     def __init__(
-        self, beton: Path, batch: int, size: int, threads: int = 1, device: torch.device | None = None
+        self, beton: Path, batch: int, size: CropSize, threads: int = 1, device: torch.device | None = None
     ) -> None:
-        if batch < 1 or threads < 1 or size < 1:
+        if batch < 1 or threads < 1 or np.min(size) < 1:
             raise ValueError(f"a loader needs a positive batch, size and threads, got {batch}, {size} and {threads}")
         self._batch, self._size = batch, size
         self._device = device or torch.device("cpu")

@@ -10,7 +10,15 @@ from torch import Tensor
 
 from harness.core.devices import copy_arrays_to_device
 from harness.data.augmentation.crop import crop_and_resize
-from harness.data.loading.batch import Batch, BatchRequest, DrawViewParams, Integers, assemble_batch, batch_requests
+from harness.data.loading.batch import (
+    Batch,
+    BatchRequest,
+    CropSize,
+    DrawViewParams,
+    Integers,
+    assemble_batch,
+    batch_requests,
+)
 from harness.data.storage.beton import Beton
 
 
@@ -22,19 +30,20 @@ class MemoryReader:
         self.pixels = torch.from_numpy(beton.pixels(np.arange(len(beton)))).to(device)
 
     def batches(
-        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
     ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches.
 
         Each batch is computed when it is needed.
         """
-        for request in batch_requests(self.beton, order, batch, draw_params):
-            yield assemble_batch(self.beton, request, self._crops(request, size))
+        for request in batch_requests(self.beton, order, batch, size, draw_params):
+            yield assemble_batch(self.beton, request, self._crops(request))
 
     def close(self) -> None:
         """Do nothing, because this reader has no threads."""
 
-    def _crops(self, request: BatchRequest, size: int) -> Tensor:
+    def _crops(self, request: BatchRequest) -> Tensor:
         positions = copy_arrays_to_device({"positions": request.positions}, self.pixels.device)["positions"]
         images = self.pixels.index_select(0, positions)
-        return torch.stack([crop_and_resize(images, params, size) for params in request.view_params], dim=1)
+        views = zip(request.view_params, request.sizes, strict=True)
+        return torch.cat([crop_and_resize(images, params, size).flatten(1) for params, size in views], dim=1)

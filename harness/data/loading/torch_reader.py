@@ -16,11 +16,13 @@ from harness.data.augmentation.random_params import ViewParams
 from harness.data.loading.batch import (
     Batch,
     BatchRequest,
+    CropSize,
     DrawViewParams,
     Integers,
     allocate_crops,
     assemble_batch,
     batch_requests,
+    split_crops,
 )
 from harness.data.storage.beton import Beton
 
@@ -35,13 +37,13 @@ class TorchReader:
         self.pool = ThreadPoolExecutor(threads, thread_name_prefix="crops")
 
     def batches(
-        self, order: Integers, batch: int, size: int, draw_params: DrawViewParams
+        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
     ) -> Generator[Batch, None, None]:
         """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
 
         def images() -> Iterator[tuple[BatchRequest, int, Tensor]]:
-            for request in batch_requests(self.beton, order, batch, draw_params):
-                pixels = allocate_crops(request, size)
+            for request in batch_requests(self.beton, order, batch, size, draw_params):
+                pixels = allocate_crops(request)
                 yield from ((request, row, pixels) for row in range(len(request.positions)))
 
         for request, row, pixels in map_in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
@@ -56,7 +58,7 @@ class TorchReader:
         """Decode one image of a batch, and write the crops for all its views into the pixels of the batch."""
         request, row, pixels = image
         whole = decode_image(self.beton, int(request.positions[row]))[None]
-        for view, params in zip(pixels[row], request.view_params, strict=True):
+        for view, params in zip(split_crops(pixels[row], request.sizes), request.view_params, strict=True):
             image_params = ViewParams(
                 **{field.name: getattr(params, field.name)[row : row + 1] for field in fields(ViewParams)}
             )

@@ -126,9 +126,9 @@ def named_views(name: str) -> ViewPair:
 
 
 def test_every_file_of_views_is_a_row_of_table_17() -> None:
-    """Check that each file in experiments/views defines a row of Table 17, except the file for supervised training."""
+    """Check that each file in experiments/views defines a row of Table 17, except those of other methods."""
     files = {path.stem for path in (project_root() / "experiments" / "views").glob("*.yaml")}
-    assert files == {*TABLE_17, "randaugment"}
+    assert files == {*TABLE_17, "randaugment", "dino", "lejepa"}
 
 
 @pytest.mark.parametrize("row", TABLE_17)

@@ -138,6 +138,25 @@ def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(
     assert torch.equal(joined(list(resident)), joined(list(streamed)))
 
 
+@pytest.mark.parametrize("reader", ["ffcv", "ffcv of raw pixels", "torch", "memory"])
+def test_views_of_different_sizes(reader: str, photos: Path, digits: Dataset, draw_params: DrawViewParams) -> None:
+    """Check that each view of a batch with several sizes is what a loader of its size alone gives."""
+    from harness.data.loading.ffcv_reader import FfcvReader  # noqa: PLC0415 - imports FFCV
+
+    readers = {
+        "ffcv": lambda: FfcvReader(Beton(photos), 1),
+        "ffcv of raw pixels": lambda: FfcvReader(Beton(digits.beton_path("test")), 1),
+        "torch": lambda: TorchReader(Beton(photos), 1),
+        "memory": lambda: MemoryReader(Beton(digits.beton_path("test")), torch.device("cpu")),
+    }
+    chosen, order, sizes = readers[reader](), np.arange(11), (SIZE, 7, 7, 12)
+    (mixed,) = chosen.batches(order, BATCH, sizes, lambda *images: 2 * draw_params(*images))
+    for number, size in enumerate(sizes):
+        (alone,) = chosen.batches(order, BATCH, size, draw_params)
+        assert torch.equal(mixed.crops[number], alone.crops[number % 2])
+    chosen.close()
+
+
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
     """Check that a batch that is kept does not change when FFCV reuses its buffers."""
     order = np.random.default_rng(0).integers(0, IMAGES, 20 * BATCH)
@@ -273,7 +292,7 @@ def test_ffcv_does_not_start_the_threads_of_numba() -> None:
 def test_the_draws_determine_the_number_of_views(loader: Loader) -> None:
     """Check that the loader returns one view of each image if it gets augmentation parameters for only one view."""
     (batch,) = loader.batches(np.arange(5), lambda _part, _index, height, width: (centre_crop_params(height, width),))
-    assert batch.pixels.shape == (5, 1, SIZE, SIZE, 3)
+    assert [crops.shape for crops in batch.crops] == [(5, SIZE, SIZE, 3)]
 
 
 @pytest.mark.parametrize("order", [[IMAGES], [-1], [0, 1, 10**9]])
