@@ -38,13 +38,16 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
     cells_by_table: dict[str, list[str]] = {}
     lines: dict[str, dict[str, tuple[int, str]]] = {}
     epoch_lists: dict[str, int] = {}
+    all_titles = dict(CURVE_TITLES)
     for table in (table for table in tables if table.layout.table in expanded):
         table_id, names = table.layout.table, table.layout.cell_names()
         seed_results = collect_results(expanded[table_id], results)
         in_rows = (cell for row in visible_rows(table) for cell in cells_by_group(row).values() if cell in table.cells)
         for cell in dict.fromkeys(in_rows):
             keys: dict[int, str] = {}
-            for metric, title in CURVE_TITLES.items():
+            terms = {metric: f"Term of the loss: {name}" for metric, name in reader.loss_terms(table_id, cell).items()}
+            all_titles |= terms
+            for metric, title in (CURVE_TITLES | terms).items():
                 curve = reader.curve(table_id, cell, metric)
                 for seed, line in curve.lines.items():
                     key = keys[seed] = curve.run_keys[seed]
@@ -54,7 +57,7 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
                 marks = format_marks(count_marks(seed_results[cell], ()), len(seed_results[cell]))
                 cells[f"{table_id}:{cell}"] = {"name": names[cell] + marks, "keys": keys}
                 cells_by_table.setdefault(table_id, []).append(f"{table_id}:{cell}")
-    titles = list(CURVE_TITLES.values())
+    titles = list(all_titles.values())
     return {"titles": titles, "tables": cells_by_table, "cells": cells, "lines": lines, "epochs": list(epoch_lists)}
 
 

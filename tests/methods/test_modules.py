@@ -63,8 +63,8 @@ def test_terms_are_means_over_the_groups(tmp_path: Path) -> None:
     for step in range(3):
         loss = train_step(state, [noise_views(4, step), noise_views(4, 9)])[0]
     metrics = state.last_update_metrics(loss)
-    assert metrics["loss_distance"] == pytest.approx(metrics["loss"] / 3, rel=1e-12)
-    assert metrics["loss_when"] == 2 / 16
+    assert metrics["term_distance"] == pytest.approx(metrics["loss"] / 3, rel=1e-12)
+    assert metrics["term_when"] == 2 / 16
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.marks import MarkCounts, count_marks
 from harness.specs.datasets import DATASETS
+from harness.specs.own_method import TERM_PREFIX
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricPoint
@@ -95,6 +96,13 @@ class CurveReader:
             states={seed: stored[key].state if key in stored else "pending" for seed, (_, key) in pretrainings.items()},
             run_keys={seed: key for seed, (_, key) in pretrainings.items()},
         )
+
+    def loss_terms(self, table: str, cell: str) -> dict[str, str]:
+        """Return the name of each term that a cell's own method has reported beside its loss, by metric."""
+        prefix = f"pretrain.{TERM_PREFIX}"
+        keys = self.curve(table, cell, "pretrain.loss").run_keys.values()
+        metrics = (metric for key in keys for point in self._read.get(key, ()) for metric in point.metrics)
+        return {metric: metric.removeprefix(prefix) for metric in metrics if metric.startswith(prefix)}
 
     def marks(self, table: str, cell: str) -> MarkCounts:
         """Return the marks of the runs of a cell, without those that concern a score."""
