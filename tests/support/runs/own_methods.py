@@ -12,7 +12,8 @@ from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import pretrain_spec
 
 EXAMPLE_METHODS = {
-    name: CHECKOUT / "examples" / "methods" / f"{name}.py" for name in ("barlow_twins", "vicreg", "simsiam", "moco")
+    name: CHECKOUT / "examples" / "methods" / f"{name}.py"
+    for name in ("barlow_twins", "vicreg", "simsiam", "moco", "dino", "lejepa")
 }
 
 

@@ -1,0 +1,76 @@
+"""DINO with multi-crop (Caron et al., 2021, arXiv:2104.14294), with a constant weight decay instead of a rising one."""
+
+import torch
+from torch import nn
+from torch.nn import functional as F
+
+from harness.methods import Method, MovingAverage, cosine_tau, method
+
+
+@method(
+    target="ema",
+    extra_values=33_554_432,  # the prototypes of student and teacher
+    bounds={"prototypes": (2, None), "temperature": (0.001, None), "teacher_temperature": (0.001, None)},
+    loss_range=(0, None),
+    recipe={
+        "data.views": "dino",
+        "model.projector": (2048, 2048, 256),
+        "objective.tau_base": 0.996,
+        "optimizer.name": "adamw",
+        "optimizer.base_lr": 2e-3,
+        "optimizer.weight_decay": 0.04,
+        "optimizer.clip_norm": 3.0,
+        "schedule.update_batch": 1024,
+        "schedule.statistics_batch": 1024,
+    },
+)
+class DINO(Method):
+    """A student predicts, from every crop, which prototypes a teacher chooses for the two large crops."""
+
+    def __init__(
+        self, spec, encoder, prototypes: int = 65536, temperature: float = 0.1, teacher_temperature: float = 0.07
+    ):
+        super().__init__()
+        layers, inputs = [], encoder.features
+        for width in spec.model.projector:
+            layers, inputs = [*layers, nn.Linear(inputs, width), nn.GELU()], width
+            nn.init.normal_(layers[-2].weight, std=0.02)
+            nn.init.zeros_(layers[-2].bias)
+        prototypes = min(prototypes, spec.images // 2)  # a small dataset cannot fill more
+        self.student = nn.Sequential()
+        self.student.encoder, self.student.projector = encoder, nn.Sequential(*layers[:-1])
+        self.student.prototypes = nn.Parameter(torch.randn(prototypes, inputs) / (3 * inputs) ** 0.5)
+        self.teacher = MovingAverage(self.student)
+        self.register_buffer("centre", torch.zeros(prototypes))
+        self.temperature, self.teacher_temperature = temperature, teacher_temperature
+        self.tau_base = spec.objective.tau_base
+
+    @property
+    def encoder(self):
+        """The teacher's encoder, which the paper evaluates."""
+        return self.teacher.network.encoder
+
+    def loss(self, *views):
+        """Return Equation 3: the mean cross-entropy between the teacher's views and the student's other views."""
+        progress, prototypes = self.step / self.total, self.student.prototypes
+        prototypes = prototypes.detach().lerp(prototypes, float(progress >= 0.01))  # their gradient is 0 at first
+        projections = torch.stack(self.run_network(self.student, *views))
+        guesses = (self.score(projections, prototypes) / self.temperature).log_softmax(-1)
+        with torch.no_grad():
+            keys = torch.stack(self.run_network(self.teacher, *views[:2]))
+            temperature = 0.04 + (self.teacher_temperature - 0.04) * min(progress / 0.1, 1)
+            targets = ((self.score(keys, self.teacher.network.prototypes) - self.centre) / temperature).softmax(-1)
+        others = guesses.sum(0) - guesses[:2]  # for each of the teacher's views, the sum over the other views
+        loss = -(targets * others).sum(-1).mean() / (len(views) - 1)
+        terms = {"teacher_entropy": torch.special.entr(targets).sum(-1).mean()}
+        return loss, {**terms, "projections": projections[0], "keys": F.normalize(keys, dim=-1).mean(0)}
+
+    def score(self, projections, prototypes):
+        """Return the cosines between projections and prototypes."""
+        with self.autocast():
+            return F.linear(F.normalize(projections, dim=-1), F.normalize(prototypes)).to(projections.dtype)
+
+    def after_update(self, step, total):
+        """Move the centre (Equation 4; the mean score is the score of the mean key), and then the teacher."""
+        self.centre.lerp_(F.normalize(self.teacher.network.prototypes) @ self.collect("keys").mean(0), 0.1)
+        self.teacher.follow(self.student, cosine_tau(step, total, self.tau_base))
