@@ -14,7 +14,7 @@ HARNESS = .venv/bin/harness
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all soak calibrate check bench-loader bench-memory bench-report
-.PHONY: bench-frozen accept paper docs format lock try-fresh
+.PHONY: bench-frozen bench-multi-crop accept paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Begin
@@ -124,6 +124,9 @@ bench-loader: .venv/bench/ready ## compare the data loader's speed with others: 
 bench-step: .venv/bench/ready ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
+
+bench-multi-crop: .venv/ready ## compare DINO's update and multi-crop loader with lightly's, on CPU or GPU
+	@.venv/bin/python -W ignore -m bench.multi_crop
 
 bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with their libraries' plain loops
 	@.venv/bin/python -m bench.frozen
