@@ -27,6 +27,11 @@ def max_online_images(spec: PretrainSpec) -> int:
     return max(10_000, spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid"))
 
 
+def can_measure_knn(dataset: Dataset) -> bool:
+    """Return whether a dataset has class labels and held-out images."""
+    return dataset.facts.record == "class" and dataset.manifest.counts["valid"] > 0
+
+
 def build_online_knn(
     spec: PretrainSpec, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
 ) -> Callable[[Encoder], dict[str, float]] | None:
@@ -35,7 +40,7 @@ def build_online_knn(
     The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
     or no held-out images, call `note` with a message, and return None.
     """
-    if dataset.facts.record != "class" or not dataset.manifest.counts["valid"]:
+    if not can_measure_knn(dataset):
         note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
         return None
     most = max_online_images(spec)

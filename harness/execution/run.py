@@ -19,7 +19,6 @@ from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.devices import is_accelerator
 from harness.data.augmentation.augment import compiled_colours
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
-from harness.evaluation.online_knn import build_online_knn
 from harness.evaluation.scorer import Scorer, supervised_test_accuracy
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun, start_run
@@ -30,6 +29,7 @@ from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import copy_on_every_node, discard_copy
 from harness.execution.progress_file import read_progress
 from harness.execution.run_observer import never_stop
+from harness.execution.watching import Watcher
 from harness.methods.supervised import Supervised
 from harness.models.resnet import enable_recomputation
 from harness.models.tensor_files import tensors_sha256
@@ -149,15 +149,17 @@ def _final_records(group: Sequence[ActiveRun], context: RunContext) -> Iterator[
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     """Pretrain an encoder and save it; return the final record."""
-    knn = build_online_knn(spec, run.dataset, run.ranks, run.observer.note) if run.context.online_knn else None
+    watcher = Watcher(run, spec)
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
-    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, knn, method_file, run.runs)
+    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, watcher.knn, method_file, run.runs)
+    watcher.keep_initial_weights(task.state.method.encoder)
     if run.context.recomputes:
         enable_recomputation(task.state.networks)
     compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.compile_options)
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / "encoder.safetensors")
+    watcher.save_picture(task.state.method.encoder)
     output = tensors_sha256(task.state.method.encoder.state_dict())
     results, flags = task.results(), task.collapse_flags()
     if isinstance(task.state.method, Supervised):

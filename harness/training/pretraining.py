@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -34,9 +34,16 @@ from harness.training.step import train_step
 AVERAGED_EPOCHS = 10  # as in the RAFT paper, alignment and uniformity are averaged over the last ten epochs
 # alignment and uniformity use at most this many images of an update, because the number of pairs grows quadratically
 PAIRED_IMAGES = 1024
-KNN_MEASUREMENTS = 10  # how many times `online_knn` measures the encoder
+KNN_MEASUREMENTS = 10  # how many times `online_knn` measures the encoder, at most
 # the metrics whose mean over the last reports is a result of the run, if the method has them
 RESULT_METRICS = ("loss", "train_top1", "spread", "effective_rank", "projection_norm")
+
+
+class OnlineKnn(NamedTuple):
+    """A function that returns an encoder's accuracies of nearest neighbours, and how often a pretraining calls it."""
+
+    measure: Callable[[Encoder], dict[str, float]]
+    times: int = KNN_MEASUREMENTS
 
 
 def build_pretraining_state(
@@ -75,8 +82,8 @@ class Pretraining:
     """Trains the encoder that a spec describes; `results` and `collapse_flags` are final after the last update.
 
     A self-supervised method can be observed in two ways. With `online_classifier`, a linear classifier is trained at
-    the same time, and its accuracy is reported. `online_knn` returns the accuracies of nearest neighbours for an
-    encoder, which are reported ten times. Neither affects the encoder, and neither is part of the run's key.
+    the same time, and its accuracy is reported. With `online_knn`, the accuracies of nearest neighbours are
+    reported. Neither affects the encoder, and neither is part of the run's key.
     """
 
     name = "pretrain"
@@ -87,7 +94,7 @@ class Pretraining:
         dataset: Dataset,
         ranks: Ranks,
         online_classifier: bool = False,
-        online_knn: Callable[[Encoder], dict[str, float]] | None = None,
+        online_knn: OnlineKnn | None = None,
         method_file: Path | None = None,
         runs: RunsFolder | None = None,
     ) -> None:
@@ -163,9 +170,9 @@ class Pretraining:
         if self._classifier is not None:
             metrics["online_top1"] = self._classifier.top1()
         reported = self.history[-1]["updates"] if self.history else 0
-        knn_is_due = KNN_MEASUREMENTS * state.step // self.total > KNN_MEASUREMENTS * reported // self.total
-        if self._online_knn and knn_is_due:
-            accuracies = self._online_knn(state.method.encoder)
+        knn = self._online_knn
+        if knn and knn.times * state.step // self.total > knn.times * reported // self.total:
+            accuracies = knn.measure(state.method.encoder)
             metrics |= {"knn_valid": accuracies["top1"], "knn_valid_top5": accuracies["top5"]}
         self.history = [*self.history, metrics][-LAST_REPORTS:]
         return metrics

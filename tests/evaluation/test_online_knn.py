@@ -20,7 +20,7 @@ from harness.models.resnet import ResNet
 from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.training.distributed import Ranks
-from harness.training.pretraining import KNN_MEASUREMENTS, Pretraining
+from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretraining
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
@@ -31,7 +31,7 @@ def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
     """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
     few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates
     ended = []
-    for name, knn in (("alone", None), ("watched", build_online_knn(SPEC, few, ONE, pytest.fail))):
+    for name, knn in (("alone", None), ("watched", OnlineKnn(build_online_knn(SPEC, few, ONE, pytest.fail)))):
         task = Pretraining(SPEC, few, ONE, online_knn=knn)
         reports = run_and_record(task, tmp_path / name).reports
         task.close()

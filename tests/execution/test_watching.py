@@ -1,0 +1,100 @@
+"""Check the picture and the kNN accuracy that a pretraining of a user's own gets without being asked."""
+
+from __future__ import annotations
+
+import io
+from dataclasses import replace
+from pathlib import Path
+from types import ModuleType
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+import torch
+from PIL import Image
+from sklearn.neighbors import NearestNeighbors
+
+from harness.data.augmentation.random_params import largest_square_params
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation import neighbour_picture
+from harness.evaluation.neighbour_picture import draw_neighbour_picture, find_neighbours
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.models.resnet import ResNet
+from harness.specs.datasets import DatasetFacts
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import PICTURE_FILE, RunsFolder
+from harness.tracking.spec_file import write_spec
+from harness.training.distributed import Ranks
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
+
+SPEC = pretrain_spec(BYOL, update=256, statistics=256, epochs=1)
+
+
+def train(place: RunContext, folder: Path) -> tuple[Record, Path]:
+    """Execute the pretraining in a folder of runs of its own; return its record and its folder."""
+    runs = RunsFolder(folder)
+    record = execute_run(write_spec(runs, SPEC), replace(place, runs=str(folder)))
+    return record, runs.attempt_folder(record.key)
+
+
+def list_measured_steps(folder: Path) -> list[int]:
+    return [point.step for point in MetricLog(folder / "spool.jsonl").read() if "pretrain.knn_valid" in point.metrics]
+
+
+def test_neighbours_are_those_of_scikit_learn() -> None:
+    """Check the order of the neighbours by cosine, among which an image itself is not."""
+    features = torch.randn(50, 8, generator=torch.Generator().manual_seed(0)) * torch.arange(1, 51)[:, None]
+    expected = NearestNeighbors(n_neighbors=4, metric="cosine").fit(features.numpy()).kneighbors(return_distance=False)
+    assert find_neighbours(features, torch.tensor([7, 0, 49])).tolist() == expected[[7, 0, 49]].tolist()
+
+
+def test_only_own_pretrainings_are_watched(place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that watching leaves the encoder bit for bit the same, and that a failed picture loses no training."""
+    plain, folder = train(place, tmp_path / "plain")
+    assert not (folder / PICTURE_FILE).exists()
+    assert not list_measured_steps(folder)
+
+    monkeypatch.setattr(DatasetFacts, "is_own", True)
+    monkeypatch.setattr("harness.execution.run.register_own_datasets", Mock())
+    lay_out = Mock(wraps=neighbour_picture.lay_out_sections)
+    monkeypatch.setattr(neighbour_picture, "lay_out_sections", lay_out)
+    watched, folder = train(place, tmp_path / "watched")
+    assert (watched.output, watched.results, watched.notes) == (plain.output, plain.results, ())
+    assert list_measured_steps(folder) == [3, 5]
+    assert Image.open(folder / PICTURE_FILE).format == "JPEG"
+    _, _, before, after = lay_out.call_args.args[0].values()
+    assert not torch.equal(before, after)
+
+    lay_out.side_effect = torch.OutOfMemoryError("out of memory")
+    failed, _ = train(place, tmp_path / "failed")
+    assert (failed.state, failed.output) == ("done", plain.output)
+    assert failed.notes == ("the picture of nearest neighbours was not drawn: out of memory",)
+
+
+def test_each_part_of_the_picture_shows_what_it_says(
+    digits: Dataset, accelerator: ModuleType, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that views belong to the image of their row, and that `before` and `after` each follow their weights."""
+    lay_out = Mock(wraps=neighbour_picture.lay_out_sections)
+    monkeypatch.setattr(neighbour_picture, "lay_out_sections", lay_out)
+    spec = pretrain_spec(BYOL)
+    monkeypatch.setattr(  # without augmentations, a view equals its image
+        "harness.training.batches.draw_view_params",
+        lambda _view, height, width, **_: largest_square_params(height, width),
+    )
+    torch.manual_seed(0)
+    first, second = ResNet("resnet_tiny"), ResNet("resnet_tiny")
+    draw_neighbour_picture(spec, digits, Ranks.join(8, 8), second, first.state_dict())
+    images, views, before, after = lay_out.call_args.args[0].values()
+    assert (views.int() - images.int()).abs().max() <= 1
+    assert not torch.equal(before, after)
+
+    ranks = Ranks.join(8, 8, accelerator.DEVICE)
+    file = draw_neighbour_picture(spec, digits, ranks, first.to(accelerator.DEVICE), second.state_dict())
+    _, _, swapped_before, swapped_after = lay_out.call_args.args[0].values()
+    assert torch.equal(swapped_before, after)
+    assert torch.equal(swapped_after, before)
+    corner = np.asarray(Image.open(io.BytesIO(file)))[neighbour_picture.HEADING :][:80, :80]
+    assert np.abs(corner - images[0, 0].numpy().astype(int)).mean() < 5, "only JPEG's errors are allowed"
