@@ -25,6 +25,7 @@ from harness.config.sweep_table import varied_settings
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
+from harness.specs.backbone import find_import_key
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -113,10 +114,10 @@ def plan_or_run(draft: SweepDraft, options: SweepOptions, finish: Callable[[str,
     """
     draft = _relabel(draft, options)
     if options.plan:
-        plan(names=[], profile=options.profile, draft=draft.expand(options.profile))
-        print_line(
-            f"nothing was written{' but imports' * bool(draft.declared.encoders)}; without --plan, {draft.describe()}"
-        )
+        expansion = draft.expand(options.profile)
+        plan(names=[], profile=options.profile, draft=expansion)
+        imports = bool(draft.declared.encoders) or any(map(find_import_key, expansion.subjects().values()))
+        print_line(f"nothing was written{' but imports' * imports}; without --plan, {draft.describe()}")
         return 0
     return finish(plan_and_save(draft, options.profile), options.profile)
 

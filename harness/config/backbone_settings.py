@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
-from harness.config.cells import SettingChange
+from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.encoder_descriptions import read_description
 from harness.config.experiment_files import experiment_file_names
 from harness.config.layered_config import LayeredConfig
+from harness.config.table_file import TableFile
 from harness.core.errors import ConfigError
 from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.imported import ImportedEncoderSpec
@@ -42,6 +43,16 @@ def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]
     config.set(setting, to_json_value(imported), where)
     _imply_architecture(config, changes, imported, str(weights or word), where)
     return config
+
+
+def varies_backbone(table: TableFile, cells: Iterable[DeclaredCell]) -> bool:
+    """Return whether no cell starts from the encoder that the table's common settings describe, but from backbones."""
+
+    def has_own_backbone(changes: Mapping[str, SettingChange]) -> bool:
+        own = (changes[name].value for name in (ENCODER, WEIGHTS) if name in changes and name not in table.set)
+        return any(word is not None and word not in ENCODER_NAMES for word in own)
+
+    return all(has_own_backbone(cell.recipe_changes) for cell in cells)
 
 
 def _imply_architecture(

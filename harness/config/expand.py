@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
-from harness.config.backbone_settings import WEIGHTS
+from harness.config.backbone_settings import WEIGHTS, varies_backbone
 from harness.config.cell_specs import ExpansionContext, build_encoder, build_evaluation
 from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_cells, untrained_cell
 from harness.config.expanded_table import CellReplicate, ExpandedTable, list_shortcuts
@@ -91,6 +91,7 @@ def expand_table_file(
         declared_cell.imported for declared_cell in cells
     )
     continues = table.set.get(WEIGHTS) is not None and table.evaluate != NO_EVALUATION
+    needs_baseline = needs_baseline and not varies_backbone(table, cells)
     if cell is None and needs_baseline and (continues or profile_file.untrained):
         untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
         if continues or untrained[0].evaluation.has_untrained_baseline:

@@ -110,9 +110,19 @@ def test_a_profile_keeps_a_named_backbone() -> None:
     assert spec.architecture[0] == "Sequential"
 
 
+def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
+    """Check that the rows are named by their files, and are not compared with a network that none of them has."""
+    write_python_encoder(Path("one.py"))
+    write_python_encoder(Path("two.py"), PYTHON_ENCODER.replace("12", "16"))
+    expansion = expand(options=("--grid", "model.encoder=one.py,two.py"))
+    assert [expansion.row_names[cell] for cell in expansion.cells] == ["encoder one", "encoder two"]
+
+
 def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: Dataset) -> None:
     """Check the result of a pretraining against timm's own model with the exported tensors."""
-    replicate = expand(*SHORT, *TINY_VIT, "evaluate.epochs=1").replicates[0]
+    replicate = expand(
+        *SHORT, *TINY_VIT, "evaluate.epochs=1", "model.projector=16,8", "model.predictor=16,8"
+    ).replicates[0]
     runs = read_site().runs
     context = RunContext(runs=str(runs.path), data=str(data), commit="test", online_classifier=True, online_knn=False)
     for spec in (replicate.subject, replicate.evaluation):
