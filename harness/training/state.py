@@ -56,8 +56,9 @@ class TrainingState:
         method.autocast = partial(autocast_networks, precision, ranks.device)
         method.gather, method.offset, method.gather_all = ranks.gather, ranks.plan.offset, ranks.gather_all
         norm.set_process_group(method, ranks.group)
-        # joined, each layer sends the statistics of all views in one message, and many small views keep a GPU busy
-        if ranks.group is not None or (method.views > 2 and not self.batch_norms):
+        # Joined, each layer sends the statistics of all views in one message, and many small views keep a GPU busy.
+        # Compiled networks always join views; a foreign one must too, or its dropout would draw other masks.
+        if ranks.group is not None or self.may_skip_layers or (method.views > 2 and not self.batch_norms):
             self.join_views()
 
     @property

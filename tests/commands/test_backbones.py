@@ -154,13 +154,12 @@ def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Da
 
 
 def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Dataset) -> None:
-    """Check that joined views give the same loss, which they do not with torch's batch norm."""
+    """Check that a view's features do not depend on the view that it is joined with, as with torch's batch norm."""
     write_python_encoder(Path("net.py"))
     with closing(begin(pretraining("model.encoder=net.py"), digits)) as task:
-        views = torch.randn(8, 3, 16, 16), 3 + torch.randn(8, 3, 16, 16)
-        apart = task.state.method.loss(*views)[1]["representations"]
-        task.state.join_views()
-        torch.testing.assert_close(task.state.method.loss(*views)[1]["representations"], apart)
+        method, (first, second) = task.state.method, torch.randn(2, 8, 3, 16, 16)
+        assert method.joins_views
+        torch.testing.assert_close(*(method.loss(first, other)[1]["representations"] for other in (second, second + 3)))
 
 
 @pytest.mark.parametrize(

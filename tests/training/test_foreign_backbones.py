@@ -21,7 +21,7 @@ from tests.support.runs.task_checks import assert_same_on_two_ranks
 ARGUMENTS: dict[str, dict[str, Any]] = {
     # its batch norms contain their activation
     "test_efficientnet": {},
-    "convnext_atto": {"depths": (1, 1, 1, 1), "dims": (16, 16, 16, 16), "patch_size": 2, "drop_path_rate": 0.5},
+    "convnext_atto": {"depths": (1, 1, 1, 1), "dims": (16, 16, 16, 16), "patch_size": 1, "drop_path_rate": 0.5},
     "vit_tiny_patch16_224": {"patch_size": 4, "embed_dim": 12, "depth": 2, "num_heads": 2, "drop_path_rate": 0.5},
 }
 
