@@ -42,8 +42,6 @@ def build_own_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise ConfigError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
     method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
-    if method.views == Method.views:
-        method.views = 2
     return method
 
 
@@ -105,6 +103,8 @@ class LossFunction(Ablation):
 
     def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
         super().__init__(spec, encoder)
+        if len(spec.sized_views()) > self.views:
+            raise ConfigError(f"{path}: a loss function gets two views", "for further views, write a class")
         self._function, self._path = function, path
         self._terms: Outputs = {}  # on their way from `compare` to `loss`
 

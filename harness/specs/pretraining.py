@@ -304,7 +304,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             per_image += 3 * (costs.encoder_cost(further)[1] - encoder.parameters + online)
         images = self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split)
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
-        checkpoint = 2 * online + target
+        checkpoint = 2 * online + target + self._extra_values
         temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
         return Workload(shape, 2.0 * per_image * images, temporary, kept)
 
@@ -320,10 +320,12 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         images = min(statistics, self.schedule.update_batch // workers)
         online, target = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
-        state = PARAMETER_BYTES * (2 * online + target + similarities)
+        state = PARAMETER_BYTES * (2 * online + target + similarities + self._extra_values)
         shapes = self._view_count * [shape] + self._further_shapes()
         activations = sum(map(costs.activation_bytes, shapes)) * ACTIVATION_FRACTIONS[self.precision]
         activations *= costs.encoder(shape).recomputed if recomputes else 1
+        if self.objective.method:  # unlike BYOL's, its head may be very wide; each layer keeps about three tensors
+            activations += 3 * PARAMETER_BYTES * len(shapes) * sum(self.model.projector)
         passes = images * (activations + costs.transient_bytes(shape))
         return state + max(passes, undo_bytes(self.precision, online))
 
@@ -340,8 +342,14 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
 
     @property
     def _view_count(self) -> int:
-        """The number of views without the further ones."""
-        return 1 if self.objective.name == "supervised" else 2
+        """The number of views that pass through each network, without the further ones."""
+        method = self.objective.method
+        return 1 if self.objective.name == "supervised" or (method and not method.symmetric) else 2
+
+    @property
+    def _extra_values(self) -> int:
+        """How many numbers an own method says that it holds beside its networks."""
+        return self.objective.method.extra_values if self.objective.method else 0
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:
         """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""

@@ -10,12 +10,16 @@ from pathlib import Path
 import pytest
 import torch
 from torch import Tensor
+from torch.utils.flop_counter import FlopCounterMode
 
 from harness.core.errors import ConfigError
+from harness.planning.cost_model import read_network_costs
+from harness.specs.views import FurtherViews
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
-from tests.support.runs.small_pretrainings import initial_state, noise_views
+from tests.support.runs.small_pretrainings import VIEW, initial_state, noise_views
 
 pytestmark = pytest.mark.usefixtures("float64")
 MODULE = """import torch
@@ -99,6 +103,51 @@ def test_mistakes_of_a_module(setup: str, result: str, problem: str, tmp_path: P
     """Check that each mistake gives one sentence, at the latest in the first update."""
     with pytest.raises(ConfigError, match=problem):
         train_step(start(write(tmp_path, setup, result)), [noise_views(8)])
+
+
+def test_a_function_refuses_further_views() -> None:
+    """Check that the short form with multi-crop gives one sentence before the first update."""
+    path = EXAMPLE_METHODS["vicreg"]
+    spec = own_method_spec(path)
+    views = replace(spec.data.views, further={"local": FurtherViews(**vars(VIEW), count=2, size=0.5)})
+    with pytest.raises(ConfigError, match=r"vicreg.py: a loss function gets two views; for further views, write"):
+        initial_state(replace(spec, data=replace(spec.data, views=views)), method_file=path)
+
+
+def test_the_documented_module_trains(tmp_path: Path) -> None:
+    """Check that the class in docs/methods.md is a valid method, whose centre moves and whose term is reported."""
+    text = (CHECKOUT / "docs" / "methods.md").read_text().partition("# centred.py\n")[2].partition("```")[0]
+    (tmp_path / "centred.py").write_text(text)
+    state = start(tmp_path / "centred.py")
+    assert state.last_update_metrics(train_step(state, [noise_views(8)])[0])["term_length"] > 0
+    assert state.method.centre.any()
+
+
+@pytest.mark.parametrize("name", ["moco", "simsiam"])
+def test_the_plan_counts_the_operations_of_a_module(name: str) -> None:
+    """Compare the plan with torch's count; the plan has the gradient of the images too, and lacks the loss."""
+    spec, state = own_method_spec(EXAMPLE_METHODS[name]), start(EXAMPLE_METHODS[name])
+    with FlopCounterMode(display=False) as counter:
+        train_step(state, [noise_views(8)])
+    planned = spec.workload(read_network_costs(), {}).flops / spec.updates
+    assert planned == pytest.approx(counter.get_total_flops(), rel=0.05)
+
+
+def test_the_plan_counts_the_memory_of_a_queue() -> None:
+    """Check that MoCo's 65,536 keys of 128 numbers are in the memory, and in both checkpoints that a run keeps."""
+    spec, costs = own_method_spec(EXAMPLE_METHODS["moco"]), read_network_costs()
+    bare = replace(spec, objective=replace(spec.objective, method=replace(spec.objective.method, extra_values=0)))
+    assert spec.gpu_bytes(costs, {}, 1) - bare.gpu_bytes(costs, {}, 1) == 4 * 65536 * 128
+    assert spec.workload(costs, {}).temporary_bytes - bare.workload(costs, {}).temporary_bytes == 2 * 4 * 65536 * 128
+
+
+def test_moco_with_joined_views() -> None:
+    """Check that networks which get a single view keep their results and running statistics when views are joined."""
+    plain, joined = start(EXAMPLE_METHODS["moco"]), start(EXAMPLE_METHODS["moco"])
+    joined.join_views()
+    for state in (plain, joined):
+        train_step(state, [noise_views(8)])
+    torch.testing.assert_close(joined.method.state_dict(), plain.method.state_dict(), rtol=1e-10, atol=1e-12)
 
 
 def cosine(a: Tensor, b: Tensor) -> float:

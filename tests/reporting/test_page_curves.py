@@ -1,0 +1,21 @@
+"""Check which learning curves the page offers."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.reporting.page_curves import CURVE_TITLES, collect_curves
+from harness.tracking.metric_log import MetricPoint
+from tests.support.sample_report import InMemoryResults, sample_report
+
+
+def test_terms_of_a_loss_get_curves(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a term which a method reports is offered with its values, and the scale of float16 is not."""
+    metrics = {"pretrain.loss": 3.0, "pretrain.term_variance": 0.25, "pretrain.loss_scale": 8.0}
+    monkeypatch.setattr(
+        InMemoryResults, "curve", lambda _self, _key: [MetricPoint(0, step, metrics) for step in (1, 2)]
+    )
+    report = sample_report(tables=("5b",))
+    curves = collect_curves(report.tables, report.expansions, report.results)
+    assert curves["titles"] == [*CURVE_TITLES.values(), "Term of the loss: variance"]
+    assert {lines["Term of the loss: variance"][1] for lines in curves["lines"].values()} == {"0.25 0.25"}
