@@ -98,10 +98,11 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     METHOD_SOURCES[sha256] = source
     ranges = {"bounds": declared.bounds or {}, "loss_range": declared.loss_range}
     identity = {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256}
+    form = {"is_class": isinstance(function, ast.ClassDef)}
     cost = {"symmetric": declared.symmetric, "extra_values": declared.extra_values}
     changes = {
         "objective.name": "own",
-        "objective.method": identity | ranges | cost,
+        "objective.method": identity | ranges | form | cost,
         METHOD_SETTINGS_KEY: settings,
         "objective.predictor": declared.predictor,
         "objective.target": declared.target,

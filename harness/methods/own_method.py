@@ -103,8 +103,6 @@ class LossFunction(Ablation):
 
     def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
         super().__init__(spec, encoder)
-        if len(spec.sized_views()) > self.views:
-            raise ConfigError(f"{path}: a loss function gets two views", "for further views, write a class")
         self._function, self._path = function, path
         self._terms: Outputs = {}  # on their way from `compare` to `loss`
 

@@ -63,6 +63,7 @@ class MethodSource:
 
     interface: a number that changes if methods get other arguments.
     bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.
+    is_class: whether the method is a module, and not only a loss function.
     symmetric, extra_values: what the file says about its cost; see `method`.
     """
 
@@ -71,5 +72,6 @@ class MethodSource:
     sha256: str
     bounds: dict[str, Range] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
     loss_range: Range = neutral((None, None))
+    is_class: bool = neutral(False)
     symmetric: bool = neutral(True)
     extra_values: int = neutral(0)

@@ -154,6 +154,11 @@ class ObjectiveSpec:
     method: MethodSource | None = neutral(None)
     settings: dict[str, Any] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
 
+    @property
+    def is_own_class(self) -> bool:
+        """Whether the method is a user's own module, which builds its networks itself."""
+        return self.method is not None and self.method.is_class
+
 
 @dataclass(frozen=True, kw_only=True)
 class OptimizerSpec:
@@ -231,8 +236,8 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
 
     def canonical(self) -> Self:
         objective, model = self.objective, self.model
-        # with a decay rate of 1, the moving average would never change
-        if objective.target == "ema" and objective.tau_base == 1.0:
+        # with a decay rate of 1, the moving average would never change; a class still needs the number
+        if objective.target == "ema" and objective.tau_base == 1.0 and not objective.is_own_class:
             objective = replace(objective, target="constant")
         if objective.target != "ema":
             objective = replace(objective, tau_base=None, tau_schedule="cosine")

@@ -78,6 +78,21 @@ def test_a_mistake_is_reported_with_its_line(text: str, problem: str, tmp_path: 
         read(tmp_path, text)
 
 
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        (f"{HEAD}@method()\nclass M(Method): ...", r"^mine.py:3: M needs `def __init__\(self, spec, encoder"),
+        (f"{HEAD}@method()\nclass M(Method):\n def __init__(self): ...", r"^mine.py:4: .* self, spec and encoder"),
+        (f"{HEAD}@method(extra_values=-1)\nclass M(Method): ...", r"^mine.py:2: extra_values: must be at least 0"),
+        (WITH.format("symmetric=False"), r"^mine.py:2: symmetric: applies only to a class"),
+    ],
+)
+def test_a_mistake_in_a_class_is_reported(text: str, problem: str, tmp_path: Path) -> None:
+    """Check the errors that concern the form of a module."""
+    with pytest.raises(ConfigError, match=problem):
+        read(tmp_path, text)
+
+
 def test_an_edited_copy_is_refused(tmp_path: Path) -> None:
     """Check that the copy in the folder of a run is used only if it is the file with which the run was planned."""
     (tmp_path / "method.py").write_text("x = 1")

@@ -62,6 +62,18 @@ def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
     assert byol.optimizer.name == "lars"
 
 
+def test_a_class_keeps_a_decay_rate_of_one() -> None:
+    """Check that a sweep up to a constant teacher leaves the number that the class reads."""
+    assert pretrainings("moco", "laptop", "--set", "objective.tau_base=1")[0].objective.tau_base == 1
+
+
+def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the short form with multi-crop gives one sentence before anything trains."""
+    options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino", "--plan"]
+    assert main(["sweep", "byol_r50_300ep", *options]) == 2
+    assert "this loss takes no further views; use a method that is a class" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_every_profile_can_convert_the_examples(name: str) -> None:
     """Check that no profile lacks a rule for a value in the recipe of an example."""

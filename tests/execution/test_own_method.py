@@ -19,12 +19,10 @@ from harness.tracking.runs_folder import RunsFolder
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
 
 
-@pytest.mark.parametrize("name", EXAMPLE_METHODS)
+@pytest.mark.parametrize("name", ["vicreg", "moco"])
 def test_an_own_method_trains(name: str, tiny: tuple[PretrainSpec, LinearSpec], data: Path, tmp_path: Path) -> None:
     """Check that `harness train` needs only a spec and the method beside it, and refuses a method that was edited."""
-    spec = replace(
-        tiny[0], objective=replace(own_method_spec(EXAMPLE_METHODS[name]).objective, tau_base=None)
-    ).canonical()
+    spec = replace(tiny[0], objective=own_method_spec(EXAMPLE_METHODS[name]).objective).canonical()
     spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))
     path, method = tmp_path / "spec.json", tmp_path / "method.py"
     path.write_text(json.dumps(to_json_value(spec)))

@@ -14,12 +14,11 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from harness.core.errors import ConfigError
 from harness.planning.cost_model import read_network_costs
-from harness.specs.views import FurtherViews
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import CHECKOUT
 from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
-from tests.support.runs.small_pretrainings import VIEW, initial_state, noise_views
+from tests.support.runs.small_pretrainings import initial_state, noise_views
 
 pytestmark = pytest.mark.usefixtures("float64")
 MODULE = """import torch
@@ -103,15 +102,6 @@ def test_mistakes_of_a_module(setup: str, result: str, problem: str, tmp_path: P
     """Check that each mistake gives one sentence, at the latest in the first update."""
     with pytest.raises(ConfigError, match=problem):
         train_step(start(write(tmp_path, setup, result)), [noise_views(8)])
-
-
-def test_a_function_refuses_further_views() -> None:
-    """Check that the short form with multi-crop gives one sentence before the first update."""
-    path = EXAMPLE_METHODS["vicreg"]
-    spec = own_method_spec(path)
-    views = replace(spec.data.views, further={"local": FurtherViews(**vars(VIEW), count=2, size=0.5)})
-    with pytest.raises(ConfigError, match=r"vicreg.py: a loss function gets two views; for further views, write"):
-        initial_state(replace(spec, data=replace(spec.data, views=views)), method_file=path)
 
 
 def test_the_documented_module_trains(tmp_path: Path) -> None:
