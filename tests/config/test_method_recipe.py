@@ -38,6 +38,13 @@ def test_the_recipe_is_the_papers_at_full_scale() -> None:
     assert (view.crop_area, view.blur, view.solarize) == ((0.2, 1.0), 0.5, 0.0)
 
 
+@pytest.mark.parametrize(("profile", "large", "small", "flip"), [("imagenet", 224, 96, 0.5), ("laptop", 16, 8, 0.0)])
+def test_further_views_follow_the_profile(profile: str, large: int, small: int, flip: float) -> None:
+    """Check DINO's crops at both scales, and that a person can change their number."""
+    (spec,) = pretrainings("dino", profile, "--set", "data.views.further.local.count=3")
+    assert [(size, view.flip) for view, size in spec.sized_views()] == 2 * [(large, flip)] + 3 * [(small, flip)]
+
+
 def test_a_profile_keeps_the_rate_of_another_optimizer() -> None:
     """Check that a rate which was tuned for LARS does not replace that of SGD, and that batch and heads are small."""
     (spec,) = pretrainings("moco", "laptop")
