@@ -53,6 +53,8 @@ class DeclaredCell:
 def untrained_cell(table: TableFile, document: YamlDocument) -> DeclaredCell:
     """Return a cell that evaluates the encoder of the table's recipe with its initial weights, before any training."""
     changes, evaluation = _split_changes(table.set, "set", document)
+    # only the recipe of a method has further views, and an untrained encoder sees none
+    changes = {name: change for name, change in changes.items() if not name.startswith("data.views.further.")}
     return DeclaredCell(
         UNTRAINED_CELL,
         table.recipe,
