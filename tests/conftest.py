@@ -31,6 +31,7 @@ from harness.planning.cost_model import MachineSpeeds
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.specs.base import Spec
+from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
@@ -289,3 +290,12 @@ def edit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str,
         path.write_text(text.replace(old, new), encoding="utf-8")
 
     return change
+
+
+@pytest.fixture
+def only_public_datasets() -> Iterator[None]:
+    """Forget the datasets of a test when it ends."""
+    before = dict(DATASETS)
+    yield
+    DATASETS.clear()
+    DATASETS.update(before)

@@ -22,12 +22,16 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
     files.add_argument("--stand-in", action="store_true", help="generate a small dataset in the same layout instead")
     files.add_argument(
-        "--imagefolder", type=Path, metavar="FOLDER", help="make a new dataset from your images in FOLDER/<class>"
+        "--imagefolder",
+        type=Path,
+        metavar="FOLDER",
+        help="make a new dataset from the images in FOLDER or FOLDER/<class>",
     )
     files.add_argument("--parquet", nargs="+", metavar="FILE", help="make a new dataset from parquet files")
     parser.add_argument(
         "--longest-side", type=positive_int, metavar="N", help="store images with at most N pixels per side"
     )
+    parser.add_argument("--no-labels", action="store_true", help="subfolders and columns of labels are no classes")
     parser.add_argument("--skip-broken", action="store_true", help="leave out images that cannot be decoded")
     parser.add_argument("--check", action="store_true", help="verify the prepared dataset, including every image")
     parser.add_argument(

@@ -100,8 +100,9 @@ def _hub_results(
         for metric, value in evaluation.get("results", {}).items()
         if metric in METRICS and ".valid." not in metric
     ]
-    task = {"type": HUB_TASKS[DATASETS[dataset].record]}
-    return [{"task": task, "dataset": {"type": dataset, "name": dataset}, "metrics": metrics}] if metrics else []
+    if not metrics or not (task := HUB_TASKS.get(DATASETS[dataset].record)):
+        return []
+    return [{"task": {"type": task}, "dataset": {"type": dataset, "name": dataset}, "metrics": metrics}]
 
 
 def _seed_metrics(seed: Mapping[str, Any]) -> dict[str, float]:

@@ -40,6 +40,9 @@ _MISSING_LABELS: dict[RecordType, str] = {
 def check_labelled(dataset: str, wanted: RecordType | None = None) -> None:
     """Raise an error if a dataset lacks the labels that an evaluation needs; by default, these are classes."""
     record = DATASETS[dataset].record
+    if record == "unlabelled":
+        remedy = "name a dataset with labels by --evaluate-on, or only pretrain, with --evaluate none"
+        raise StructureError("data.dataset", f"{dataset} has no labels to evaluate on; {remedy}")
     if record not in ((wanted,) if wanted else ("class", "labels")):
         lacking = _MISSING_LABELS[wanted] if wanted else "no class labels"
         raise StructureError("data.dataset", f"{dataset} has {lacking}; its record type is {record}")

@@ -27,7 +27,8 @@ MANIFEST = "manifest.json"
 OWN_SPLIT_PREFIX = "content-"
 
 # What the label of an image is: a class, a flag for each class, boxes, or for each pixel a class or a depth in metres.
-RecordType = Literal["class", "labels", "boxes", "mask", "depth"]
+# Images that are `unlabelled` serve only for pretraining, so all of them are in the split `train`.
+RecordType = Literal["class", "labels", "boxes", "mask", "depth", "unlabelled"]
 MainMetric = Literal["top1", "mean_per_class", "map11", "ap50", "miou", "depth"]
 
 
@@ -165,7 +166,10 @@ def _read_own_facts(manifest: Path) -> DatasetFacts | None:
         content = json.loads(manifest.read_text(encoding="utf-8"))
         skipped = [image["split"] for image in content["images"]["skipped"]]
         train, valid, test = (content["counts"][split] + skipped.count(split) for split in ("train", "valid", "test"))
-        facts = _facts(len(content["classes"]), train, valid, test, content["split_id"], store=content["store"])
+        record = "class" if content["classes"] else "unlabelled"
+        facts = _facts(
+            len(content["classes"]), train, valid, test, content["split_id"], store=content["store"], record=record
+        )
         return facts if facts.is_own else None
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return None

@@ -83,7 +83,7 @@ def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
     files = {name: file.get("content", file["sha256"]) for name, file in manifest["files"].items()}
     lists = {name: listed["sha256"] for name, listed in manifest["lists"].items()}
     training = _digest([files["train.beton"], lists.pop("train"), lists.pop("valid")])
-    testing = _digest([files["test.beton"], lists.pop("test")])
+    testing = _digest([files.get("test.beton", ""), lists.pop("test")])  # images without labels have no test file
     parts = {"train": training, "test": testing, **{name: sha256[:16] for name, sha256 in lists.items()}}
     return {_name_dataset_part(manifest, part): digest for part, digest in parts.items()}
 

@@ -107,7 +107,7 @@ class Pretraining:
         self._first_updates = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, method)
         self._online_knn = None if method.uses_labels else online_knn
         self._classifier = None
-        if online_classifier and not method.uses_labels:
+        if online_classifier and dataset.classes and not method.uses_labels:
             self._classifier = OnlineClassifier(self.state, spec.optimizer, dataset.classes)
         self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last update
         self.history: list[dict[str, float]] = []  # the last reports, by which a collapse is recognised

@@ -6,7 +6,7 @@ import hashlib
 import io
 import json
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -42,15 +42,7 @@ FILES = {
     for label, name in enumerate(CLASSES)
     for number in range(20)
 }
-
-
-@pytest.fixture(autouse=True)
-def _only_public_datasets() -> Iterator[None]:
-    """Forget the datasets of a test when it ends."""
-    before = dict(DATASETS)
-    yield
-    DATASETS.clear()
-    DATASETS.update(before)
+pytestmark = pytest.mark.usefixtures("only_public_datasets")
 
 
 @pytest.fixture
@@ -262,8 +254,8 @@ def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("columns", "words"),
     [
-        ({"image": [b"x"], "other": [1]}, "but no image and label"),
-        ({"image": ["a.jpg"], "label": [1]}, "but no image and label"),
+        ({"image": [b"x"], "other": [1]}, "contains no readable image"),
+        ({"image": ["a.jpg"], "label": [1]}, "but no image"),
         ({"image": [b"x", b"y"], "label": [1, None]}, "row 1: the image has no label"),
         ({"image": [b"x", b"y"], "label": [0.5, 1.5]}, "each label must be a whole number, or each label a text"),
         ({"image": [b"x", b"y"], "label": [7, 7]}, "has only the class '7'"),

@@ -118,9 +118,10 @@ def allocate_crops(request: BatchRequest) -> Tensor:
 def classifier_labels(batch: Batch, record: RecordType) -> Tensor:
     """Return the class of each image (B), or a flag for each class (B, classes) if an image may have several classes.
 
-    Raises DataError for datasets without class labels, such as datasets for segmentation.
+    Images without any label have the class -1. Raises DataError for other datasets without class labels, such as
+    datasets for segmentation.
     """
-    if record == "class":
+    if record in ("class", "unlabelled"):
         return batch.label
     if record == "labels":
         flags = np.stack([decode_labels(target) for target in batch.targets])

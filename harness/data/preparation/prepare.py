@@ -7,6 +7,7 @@ renamed when it is complete. If a preparation is interrupted, the next `harness 
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shutil
 from collections.abc import Sequence
@@ -36,7 +37,13 @@ from harness.data.storage.manifest import (
     save_image_list,
     size_and_sha256,
 )
-from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, COMBINED_SPLITS, NAMES_FILE, open_dataset
+from harness.data.storage.prepared_dataset import (
+    BETON_BY_SPLIT,
+    COMBINED_SPLITS,
+    NAMES_FILE,
+    list_beton_files,
+    open_dataset,
+)
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import balanced_subset, read_image_list
 from harness.specs.datasets import DATASETS, DatasetFacts, register_own_datasets
@@ -89,17 +96,23 @@ def prepare_own_dataset(
     *,
     longest_side: int | None = None,
     skip_broken: bool = False,
+    no_labels: bool = False,
+    may_rename: bool = False,
     progress: ProgressCallback = no_progress,
 ) -> Manifest:
     """Write the dataset `name` from a user's own images, unless it is already prepared from the same images.
 
-    `images` is a folder that contains a folder for each class, or the names of parquet files. If `longest_side` is
-    given, larger images are stored with this number of pixels on their longer side. Raises DataError if the folder
-    `directory`/`name` exists and contains anything else.
+    `images` is a folder, or the names of parquet files. With `no_labels`, subfolders and columns of labels mean
+    nothing. If `longest_side` is given, larger images are stored with this number of pixels on their longer side.
+    If the folder `directory`/`name` exists and contains anything else, a hash is added to the name with `may_rename`,
+    and DataError is raised without.
     """
     check_own_name(name)
-    source, facts = read_own_images(images, lambda line: say(f"{name}: {line}"))
+    source, facts = read_own_images(images, lambda line: say(f"{name}: {line}"), no_labels)
     facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
+    register_own_datasets(directory)
+    if may_rename and (directory / name).exists() and DATASETS.get(name) != facts:
+        name = f"{name}-{hashlib.sha256(f'{facts.split_id} {facts.store}'.encode()).hexdigest()[:6]}"
     with lock_dataset(name, directory, say) as staging:
         register_own_datasets(directory)
         if staging.final.exists() and DATASETS.get(name) != facts:
@@ -244,7 +257,7 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
     source, facts = converter.source, converter.facts
     encoding = ENCODINGS[facts.store == "raw"]
     files = {}
-    for file in dict.fromkeys(BETON_BY_SPLIT.values()):
+    for file in list_beton_files(facts.record):
         journal.store(folder / file, encoding, _images_in_file(source, file))
         files[file] = size_and_sha256(folder / file) | {"content": Beton(folder / file).hash_content()}
     write_durably(
@@ -280,6 +293,8 @@ def _count_by_class(source: SourceDataset, numbers: Numbers) -> list[int]:
 def _print_summary(name: str, manifest: Manifest, folder: Path, say: PrintLine) -> None:
     images, size = manifest.images, sum(file["bytes"] for file in manifest.files.values())
     counts = ", ".join(f"{split} {manifest.counts[split]}" for split in SPLITS)
+    if manifest.record == "unlabelled":
+        counts = f"{manifest.counts['train']} images without labels"
     for kind, count in images["converted"].items():
         say(f"{name}: {count} converted to JPEG: {kind}")
     for skipped in images["skipped"]:

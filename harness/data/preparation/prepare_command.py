@@ -40,6 +40,7 @@ class PrepareOptions:
     stand_in: bool = False
     longest_side: int | None = None
     skip_broken: bool = False
+    no_labels: bool = False
     check: bool = False
     lists: list[tuple[str, Path]] = field(default_factory=list)
 
@@ -56,28 +57,35 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
         if options != PrepareOptions():
             raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
         return _list_datasets(directory, say)
+    if options.no_labels and not options.own:
+        raise ConfigError("--no-labels is for your own images", "give --imagefolder or --parquet too")
     name = dataset if options.own else full_dataset_name(dataset, options.stand_in, options.longest_side)
     if options.check:
         return _verify_with_progress(name, directory, say)
     if options.download is not None and not _is_prepared(name, directory):
         with download_source(name, options.download, say) as source:
             return run_prepare_command(name, replace(options, source=source, download=None), directory, say)
-    files = options.own or options.source
-    if files is None:
-        _prepare_with_progress(name, options, directory, say)
-    else:
-        images = count_possible_images(options.own) if options.own else dataset_facts(name).images("train+valid+test")
-        memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
-        run_with_memory_limit(
-            _prepare_with_progress, name, options, directory, say, limit_bytes=memory_bytes, files=files
-        )
-        register_own_datasets(directory)
+    prepare_within_memory_limit(name, options, directory, say)
     for title, file in options.lists:
         memory_bytes = BASE_LIMIT_BYTES + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
         run_with_memory_limit(
             _add_list_in_child, name, directory, title, file, say, limit_bytes=memory_bytes, files=file
         )
     return 0
+
+
+def prepare_within_memory_limit(
+    name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool = False
+) -> str:
+    """Prepare a dataset, in a child process if its files come from elsewhere, and return the name that it has got."""
+    files, arguments = options.own or options.source, (name, options, directory, say, may_rename)
+    if files is None:
+        return _prepare_with_progress(*arguments)
+    images = count_possible_images(options.own) if options.own else dataset_facts(name).images("train+valid+test")
+    memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
+    name = run_with_memory_limit(_prepare_with_progress, *arguments, limit_bytes=memory_bytes, files=files)
+    register_own_datasets(directory)
+    return name
 
 
 def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
@@ -100,13 +108,24 @@ def _is_prepared(name: str, directory: Path) -> bool:
     return True
 
 
-def _prepare_with_progress(name: str, options: PrepareOptions, directory: Path, say: PrintLine) -> None:
+def _prepare_with_progress(
+    name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool
+) -> str:
     with ProgressBar(name, say) as bar:
-        if options.own:
-            side, skips = options.longest_side, options.skip_broken
-            prepare_own_dataset(name, directory, say, options.own, longest_side=side, skip_broken=skips, progress=bar)
-        else:
+        if not options.own:
             prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
+            return name
+        return prepare_own_dataset(
+            name,
+            directory,
+            say,
+            options.own,
+            longest_side=options.longest_side,
+            skip_broken=options.skip_broken,
+            no_labels=options.no_labels,
+            may_rename=may_rename,
+            progress=bar,
+        ).dataset
 
 
 def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:

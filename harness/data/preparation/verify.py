@@ -22,7 +22,7 @@ from harness.data.storage.manifest import (
     load_manifest,
     size_and_sha256,
 )
-from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, NAMES_FILE
+from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, NAMES_FILE, list_beton_files
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import DatasetFacts
 
@@ -53,7 +53,7 @@ class DatasetVerifier:
             yield from self._verify_list(title)
         if all(split in self._lists for split in SPLITS):
             yield from self._verify_splits()
-        for file in dict.fromkeys(BETON_BY_SPLIT.values()):
+        for file in list_beton_files(self.facts.record):
             try:
                 yield from self._verify_beton(file, Beton(self.folder / file))
             except DataError as error:

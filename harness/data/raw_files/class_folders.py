@@ -14,7 +14,9 @@ IMAGE_SUFFIXES = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".pjpeg", ".mpo"),
     *(".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm", ".pbm", ".pnm"),
 )
-LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>"
+LAYOUT = (
+    "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>, unless you give --no-labels"
+)
 # what is left out of a dataset
 HIDDEN = "hidden files or folders"
 WITHOUT_CLASS = "files outside the folders of classes"
@@ -24,6 +26,11 @@ MAX_SUFFIXES_SHOWN = 5
 CLASS_LEVELS = 2  # the folder of a class is at most this deep, as in FOLDER/train/<class>
 
 _LeftOut = defaultdict[str, list[Path]]
+
+
+def has_subfolders(root: Path) -> bool:
+    """Return whether a folder contains folders that could be classes or splits."""
+    return any(not folder.name.startswith(".") and folder.is_dir() for folder in root.glob("*"))
 
 
 def list_class_folders(root: Path, say: Callable[[str], None]) -> list[tuple[str, str, Path]]:

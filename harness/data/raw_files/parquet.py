@@ -45,12 +45,15 @@ class ParquetImages:
     file that contains these names.
     """
 
-    def __init__(self, files: Iterable[Path], max_rows: int, make_error: Callable[[str], DataError]) -> None:
+    def __init__(
+        self, files: Iterable[Path], max_rows: int, make_error: Callable[[str], DataError], needs_labels: bool = True
+    ) -> None:
         """Read the paths and labels of all rows.
 
         A file must not have more than `max_rows` rows. `make_error` turns the description of a problem into an error.
+        Unless it `needs_labels`, a file may lack their column, and then has the label None in each row.
         """
-        self._max_rows, self._make_error = max_rows, make_error
+        self._max_rows, self._make_error, self._needs_labels = max_rows, make_error, needs_labels
         self._groups: list[tuple[pq.FileMetaData, Path, int]] = []
         self._starts = [0]  # the number of the first row of each row group, and at the end the total number of rows
         self._cache: OrderedDict[int, Future[pa.ChunkedArray]] = OrderedDict()
@@ -89,8 +92,9 @@ class ParquetImages:
                 _image_bytes_column(opened.schema_arrow),
                 _find_column(opened.schema_arrow.names, LABEL_COLUMNS),
             )
-            if content is None or label is None:
-                raise self._make_error(f"{file} has the columns {opened.schema_arrow.names}, but no image and label")
+            if content is None or (label is None and self._needs_labels):
+                wanted = "image and label" if self._needs_labels else "image"
+                raise self._make_error(f"{file} has the columns {opened.schema_arrow.names}, but no {wanted}")
             if opened.metadata.num_rows > self._max_rows:  # a file of a few bytes can claim to have billions of rows
                 raise self._make_error(
                     f"{file} has {opened.metadata.num_rows} rows, but the dataset only {self._max_rows}"
@@ -100,13 +104,15 @@ class ParquetImages:
             sizes = [opened.metadata.row_group(group).num_rows for group in range(opened.num_row_groups)]
             self._check_count(file, sum(sizes), opened.metadata.num_rows)
             path = f"{content.removesuffix('.bytes')}.path"
-            table = self._read_columns(file, opened, range(len(sizes)), [path, label])
+            table = self._read_columns(file, opened, range(len(sizes)), [path, label] if label else [path])
             table.validate(full=True)  # finds text that is not valid UTF-8
         for group, size in enumerate(sizes):
             self._groups.append((opened.metadata, file, group))
             self._starts.append(self._starts[-1] + size)
-        paths = table[path].to_pylist() if path in table.column_names else [None] * len(table)
+        paths = table[path].to_pylist() if path in table.column_names else [None] * sum(sizes)
         self.paths += [str(each or "") for each in paths]
+        if label is None:
+            return pa.chunked_array([pa.nulls(sum(sizes))])
         if names := _class_names(opened.schema_arrow, label):
             self.class_names[file] = names
         return table[label]

@@ -1,8 +1,8 @@
-"""Read the images of a user, from a folder for each class or from parquet files, and divide them into splits.
+"""Read the images of a user, from a folder or from parquet files, with or without labels, and divide them into splits.
 
 Where the user provides no test images or no held-out images, they are taken from the training images, by the hash of
 each image file. Splits, subsets and the order of the images depend only on the content of the files, and not on their
-names. Datasets with the same `split_id` are therefore equal.
+names. Datasets with the same `split_id` are therefore equal. Images without labels are all training images.
 """
 
 from __future__ import annotations
@@ -21,7 +21,13 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.class_folders import LAYOUT, SPLIT_BY_FOLDER_NAME, list_class_folders
+from harness.data.raw_files.class_folders import (
+    LAYOUT,
+    SPLIT_BY_FOLDER_NAME,
+    has_subfolders,
+    list_class_folders,
+    list_image_names,
+)
 from harness.data.raw_files.folders import read_image_file
 from harness.data.raw_files.images import MIN_IMAGE_BYTES, hash_pixels
 from harness.data.storage.source import SPLITS, SourceDataset
@@ -33,6 +39,7 @@ if TYPE_CHECKING:
 MAX_IMAGES = 2_000_000  # the largest number of images in a dataset, because their names are kept in memory
 # If the hash of an image file has one of these remainders modulo 10, the image is taken for a missing split.
 SPLIT_BY_REMAINDER = {0: "test", 1: "valid"}
+NO_LABEL = -1  # as in the files of Hugging Face
 
 
 @dataclass(frozen=True)
@@ -61,19 +68,27 @@ def count_possible_images(images: Path | Sequence[str]) -> int:
     return min(MAX_IMAGES, size // MIN_IMAGE_BYTES)
 
 
-def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) -> tuple[SourceDataset, DatasetFacts]:
+def read_own_images(
+    images: Path | Sequence[str], say: Callable[[str], None], no_labels: bool = False
+) -> tuple[SourceDataset, DatasetFacts]:
     """Return the images in a folder or in parquet files, and the properties of the dataset that they form.
 
-    Training images whose pixels are also in another split are left out.
+    Training images whose pixels are also in another split are left out. The images have no labels with `no_labels`,
+    if the folder has no subfolders, or if no row of the files has a label.
     """
-    listing = _list_folder(images, say) if isinstance(images, Path) else _list_parquet(images, say)
-    if len(listing.classes) < 2:
-        problem = f"has only the class {listing.classes[0]!r}" if listing.classes else "contains no images"
-        raise DataError(f"{_describe_input(images)} {problem}", LAYOUT)
+    listing = (
+        _list_folder(images, say, no_labels) if isinstance(images, Path) else _list_parquet(images, say, no_labels)
+    )
+    if len(listing.classes) == 1:
+        raise DataError(f"{_describe_input(images)} has only the class {listing.classes[0]!r}", LAYOUT)
     strange = next((name for name in listing.names if not name.isprintable()), None)
     if strange is not None:
         raise DataError(f"the file name {strange!r} contains characters that cannot be printed", "rename this file")
     say(f"reading {len(listing.names)} images")
+    if not any(_is_readable(listing, number) for number in range(len(listing.names))):
+        raise DataError(f"{_describe_input(images)} contains no readable image", "name images such as .jpg or .png")
+    if not listing.classes:
+        return _collect_unlabelled(listing)
     hashes = list(parallel_map(partial(_hash_image, listing), range(len(listing.names))))
     digests, pixels = [each.file for each in hashes], [each.pixels for each in hashes]
     _tell_of_several_classes(listing, pixels, say)
@@ -105,8 +120,42 @@ def read_own_images(images: Path | Sequence[str], say: Callable[[str], None]) ->
     )
 
 
-def _list_folder(root: Path, say: Callable[[str], None]) -> _OwnImages:
+def _collect_unlabelled(listing: _OwnImages) -> tuple[SourceDataset, DatasetFacts]:
+    """Return images without labels as training images; none is decoded, because no copy can leak into a test."""
+    digests = list(parallel_map(partial(_hash_file, listing), range(len(listing.names))))
+    order = sorted(range(len(digests)), key=digests.__getitem__)
+    numbers = np.arange(len(order), dtype=np.int64)
+    source = SourceDataset(
+        [listing.names[number] for number in order],
+        np.full(len(order), NO_LABEL, dtype=np.int64),
+        (),
+        {"train": numbers, "valid": numbers[:0], "test": numbers[:0]},
+        image=lambda number: listing.image(order[number]),
+        read_order=np.argsort(order),
+    )
+    identity = hashlib.sha256("\n".join(sorted(digests)).encode()).hexdigest()[:16]
+    return source, DatasetFacts(
+        version=1,
+        classes=0,
+        train_images=len(order),
+        valid_images=0,
+        test_images=0,
+        split_id=f"{OWN_SPLIT_PREFIX}{identity}",
+        record="unlabelled",
+    )
+
+
+def _list_without_labels(names: list[str], image: Callable[[int], bytes]) -> _OwnImages:
+    return _OwnImages(names, [NO_LABEL] * len(names), (), ["train"] * len(names), image)
+
+
+def _list_folder(root: Path, say: Callable[[str], None], no_labels: bool) -> _OwnImages:
+    if no_labels or not has_subfolders(root):
+        names = list_image_names(root, say)
+        return _list_without_labels(names, partial(read_image_file, root, names))
     rows = list_class_folders(root, say)
+    if not rows:
+        raise DataError(f"{root} contains no images", LAYOUT)
     classes = tuple(sorted({name for _, name, _ in rows}))
     numbers = {name: number for number, name in enumerate(classes)}
     names = [str(file.relative_to(root)) for _, _, file in rows]
@@ -122,15 +171,20 @@ def _find_files(patterns: Sequence[str]) -> list[Path]:
     return sorted({Path(file) for files in matches.values() for file in files})
 
 
-def _list_parquet(patterns: Sequence[str], say: Callable[[str], None]) -> _OwnImages:
+def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels: bool) -> _OwnImages:
     from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
     files = _find_files(patterns)
-    rows = ParquetImages(files, MAX_IMAGES, DataError)
+    rows = ParquetImages(files, MAX_IMAGES, DataError, needs_labels=False)
     labels: list[Any] = [label for column in rows.columns for label in column.to_pylist()]
-    unlabelled = next((row for row, label in enumerate(labels) if label is None or label == -1), None)
-    if unlabelled is not None:
-        raise DataError(f"{rows.describe_row(unlabelled)}: the image has no label", "leave out files without labels")
+    places = [(file, row) for file, column in zip(files, rows.columns, strict=True) for row in range(len(column))]
+    names = [f"{file}/{row}" for file, row in places]
+    unlabelled = [row for row, label in enumerate(labels) if label in (None, NO_LABEL)]
+    if no_labels or len(unlabelled) == len(labels):
+        return _list_without_labels(names, rows.read_image)
+    if unlabelled:
+        remedy = "leave out files without labels, or give --no-labels"
+        raise DataError(f"{rows.describe_row(unlabelled[0])}: the image has no label", remedy)
     if len(kinds := {type(label) for label in labels}) > 1 or not kinds <= {int, str, bool}:
         raise DataError(f"{_describe_input(patterns)}: each label must be a whole number, or each label a text")
     if kinds == {int} and (differing := rows.describe_differing_classes()):
@@ -140,9 +194,8 @@ def _list_parquet(patterns: Sequence[str], say: Callable[[str], None]) -> _OwnIm
     if named and kinds == {int} and (unnamed := [file for file in files if file not in rows.class_names]):
         say(f"{len(unnamed)} files without a list of classes, such as {unnamed[0]}, get the list of the other files")
     values = {value: number for number, value in enumerate(sorted(set(labels)))}
-    places = [(file, row) for file, column in zip(files, rows.columns, strict=True) for row in range(len(column))]
     return _OwnImages(
-        [f"{file}/{row}" for file, row in places],
+        names,
         [values[label] for label in labels],
         tuple(str(named.get(value, value)) for value in values),
         [_split_of_file(file) for file, _ in places],
@@ -169,6 +222,17 @@ def _split_of_file(file: Path) -> str:
     """Return the split that a file such as `test-00000-of-00001.parquet` or `test/0000.parquet` contains."""
     word = re.split(r"[^a-z]", file.name)[0]
     return SPLIT_BY_FOLDER_NAME.get(word) or SPLIT_BY_FOLDER_NAME.get(file.parent.name, "train")
+
+
+def _is_readable(listing: _OwnImages, number: int) -> bool:
+    return _hash_image(listing, number).pixels != listing.names[number]
+
+
+def _hash_file(listing: _OwnImages, number: int) -> str:
+    try:
+        return hashlib.sha256(listing.image(number)).hexdigest()
+    except DataError:  # the image is reported, or left out, when it is prepared
+        return ""
 
 
 def _hash_image(listing: _OwnImages, number: int) -> _Hashes:

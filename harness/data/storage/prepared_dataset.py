@@ -12,13 +12,18 @@ from harness.core.errors import DataError
 from harness.data.storage.beton import Beton
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.manifest import Manifest, Numbers, load_image_list, load_manifest, prepare_remedy
-from harness.specs.datasets import DatasetFacts
+from harness.specs.datasets import DatasetFacts, RecordType
 
 NAMES_FILE = "names.txt"
 BETON_BY_SPLIT = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
 
 
 COMBINED_SPLITS = {"train+valid": ("train", "valid")}
+
+
+def list_beton_files(record: RecordType) -> list[str]:
+    """Return the files that hold the images of a dataset; one without labels has no test images."""
+    return [BETON_BY_SPLIT["train"]] if record == "unlabelled" else list(dict.fromkeys(BETON_BY_SPLIT.values()))
 
 
 def no_local_copy(file: Path) -> Path:
@@ -112,7 +117,7 @@ def open_dataset(name: str, directory: Path) -> Dataset:
         if size != stated["bytes"]:
             wrong = "is missing" if size is None else f"has {size} bytes, not {stated['bytes']}"
             raise DataError(f"{folder / file} {wrong}", prepare_remedy(name))
-    for file in sorted(set(BETON_BY_SPLIT.values())):
+    for file in sorted(list_beton_files(facts.record)):
         actual, wanted = (
             len(Beton(folder / file)),
             sum(manifest.counts[split] for split in BETON_BY_SPLIT if BETON_BY_SPLIT[split] == file),

@@ -86,7 +86,7 @@ def decode_depth(content: bytes) -> NDArray[np.float32]:
 def check_target(record: RecordType, target: bytes, classes: int, height: int, width: int) -> None:
     """Raise DataError if a target does not fit the size of its image or the number of classes."""
     match record:
-        case "class":
+        case "class" | "unlabelled":
             problem = (
                 f"besides its class, an image needs no target, but has one of {len(target)} bytes" if target else None
             )
