@@ -10,10 +10,10 @@ from harness.core.version import VERSION
 TYPE_CHECKING = False
 
 __version__ = VERSION
-__all__ = ["curves", "list_images", "load_encoder", "results", "search", "sweep"]
+__all__ = ["curves", "list_images", "load_encoder", "pretrain", "results", "search", "sweep"]
 
 if TYPE_CHECKING:
-    from harness.api import curves, list_images, load_encoder, results, search, sweep
+    from harness.api import curves, list_images, load_encoder, pretrain, results, search, sweep
 else:
 
     def __getattr__(name: str) -> object:

@@ -1,6 +1,7 @@
 """Functions for notebooks and scripts, such as `harness.results`; docs/python.md shows how to use them.
 
-They read the runs in HARNESS_HOME. Only `sweep` and `search` start runs; `load_encoder` may import an encoder.
+They read the runs in HARNESS_HOME. Only `pretrain`, `sweep` and `search` start runs; `load_encoder` may import an
+encoder.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from harness.commands.backbones import import_backbones
 from harness.commands.embed import load_embedder
 from harness.commands.output import print_warning
 from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.pretrain import PretrainOptions, run_pretraining
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
 from harness.commands.search import draft_search, run_search
@@ -56,14 +58,35 @@ class SweepKeys(TypedDict, total=False):
     seeds: int
     first_seed: int
     data: str
+    evaluate_on: str
     method: str
     beside: Sequence[str]
     paired: Mapping[str, Iterable[Any] | str]
     set: Mapping[str, Any]
-    values: Literal["profile", "paper"]
+    values: Literal["profile", "paper", "recipe"]
     test: Literal["chosen", "all"]
     labels: Mapping[str, str]
     caption: str
+
+
+@hide_working_folder()
+def pretrain(images: str | os.PathLike[str], **options: Any) -> Embedder:
+    """Train an encoder on images without labels, as `harness pretrain` does, and return it.
+
+    If you call this function again, it continues the training or returns its result. Raises ConfigError if a run fails.
+
+    Args:
+        images: a folder, a pattern of parquet files, or the name of a dataset.
+        options: `encoder`, `from_scratch`, `method`, `epochs`, `batch`, `image_size`, `evaluate_on`, `name` and
+            `anyway` as for the command, and `set`, a mapping from settings to values.
+
+    """
+    plain = {name: os.fspath(value) if isinstance(value, os.PathLike) else value for name, value in options.items()}
+    chosen = PretrainOptions(images=os.fspath(images), plan=False, **_to_builtins(plain))
+    key = run_pretraining(chosen)
+    if key is None:
+        raise ConfigError(f"a run on {chosen.images} has failed or diverged", "the lines above say why")
+    return load_encoder(key, profile=chosen.profile)
 
 
 @hide_working_folder()

@@ -42,6 +42,7 @@ VERB_GROUPS = {
         "plan": Verb("show what would run and its cost; start nothing", "table5b --profile imagenet --gpus 64"),
     },
     "Your own experiments": {
+        "pretrain": Verb("train an encoder on a folder of images", "photos --encoder timm/resnet18.a1_in1k"),
         "settings": Verb("list the settings of a recipe, with their values and meanings", "byol_r50_300ep lr"),
         "sweep": Verb(
             "compare your own values for settings of a recipe", "byol_r50_300ep --grid objective.tau_base=0.9,0.99"

@@ -47,14 +47,16 @@ def print_cost(estimate: Estimate) -> None:
     print_line(_totals_line(estimate.plan))
 
 
-def print_work_ahead(plan: Plan, is_search: bool) -> None:
+def print_work_ahead(plan: Plan, is_search: bool, expansions: Sequence[ExpandedTable] = ()) -> None:
     """Print in a few words which runs a command is going to execute, and how long this takes."""
     todo = plan.missing
     pretrainings = sum(run.spec.is_pretraining for run in todo)
     finished = f" ({pluralize(done, 'run')} finished before)" if (done := count_finished(plan.runs)) else ""
+    ignores_profile = bool(expansions) and all(expansion.ignores_profile for expansion in expansions)
+    scale = "" if ignores_profile else f" at the profile {plan.profile}"
     print_line(
-        f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(len(todo) - pretrainings, 'evaluation')} "
-        f"at the profile {plan.profile}{finished}"
+        f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(len(todo) - pretrainings, 'evaluation')}"
+        f"{scale}{finished}"
     )
     duration = format_rough_duration(3600 * total_device_hours(todo))
     stops = "; less if trainings are stopped early" if is_search else ""

@@ -16,6 +16,7 @@ from harness.config.sweep_file import sweep_folder, sweep_names
 from harness.config.table_file import table_ids
 from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds, estimate_cost
 from harness.planning.gpu_sharing import with_gpu_sharing
+from harness.planning.gpus import find_local_machine
 from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import Plan, make_plan, total_device_hours
 from harness.planning.progress import name_runs
@@ -36,12 +37,19 @@ def plan_runs(
     """
     file, document = read_profile(profile)
     machine = find_gpu(gpu, site.runs) if gpu else find_machine(file.machine, document.where("machine"))
+    if not gpu and expansions and all(expansion.ignores_profile for expansion in expansions):
+        machine = find_real_machine(site)
     speeds = measured_speeds(site.runs, machine) if measured else {}
     plan = make_plan(expansions, site.runs, MachineSpeeds(machine, speeds, site.threads or DEFAULT_CORES_A_GPU))
     for run in plan.runs:
         if run.status == "unreadable":
             _warn_of_unreadable_record(run.key, site)
     return with_gpu_sharing(plan, site.gpu_share)
+
+
+def find_real_machine(site: Site) -> Machine:
+    """Return the GPU or CPU that executes the runs of a site; an A100 stands for a GPU whose type is not known."""
+    return (find_local_machine() if site.is_local else None) or find_machine("a100", "the default GPU")
 
 
 def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:

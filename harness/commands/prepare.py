@@ -25,7 +25,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         "--imagefolder",
         type=Path,
         metavar="FOLDER",
-        help="make a new dataset from the images in FOLDER or FOLDER/<class>",
+        help="make a dataset of your images in FOLDER or FOLDER/<class>",
     )
     files.add_argument("--parquet", nargs="+", metavar="FILE", help="make a new dataset from parquet files")
     parser.add_argument(

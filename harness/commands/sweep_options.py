@@ -28,6 +28,7 @@ class SweepOptions:
     paired: Sequence[tuple[str, str]] = ()
     set: Sequence[tuple[str, str]] = ()
     data: str | None = None
+    evaluate_on: str | None = None
     method: str | None = None
     beside: Sequence[str] = ()
     evaluate: str | None = None
@@ -47,16 +48,13 @@ class SweepOptions:
             "evaluate": self.evaluate,
             "seeds": self.seeds,
             "data": self.data,
+            "evaluate_on": self.evaluate_on,
         }
         fields |= {
             "grid": parse_setting_values("--grid", self.grid),
             "paired": parse_setting_values("--paired", self.paired),
         }
-        fields |= {
-            "set": {
-                setting: _unwrap_single(values) for setting, values in parse_setting_values("--set", self.set).items()
-            }
-        }
+        fields["set"] = parse_fixed_values(self.set)
         fields |= {"values": "paper" if self.paper_scale else None, "test": self.test, "method": self.method}
         fields["beside"] = list(self.beside)
         return {key: value for key, value in fields.items() if value}
@@ -78,13 +76,14 @@ def add_settings(parser: ArgumentParser, options: dict[str, str]) -> None:
 def add_training_options(parser: ArgumentParser) -> None:
     """Add the options of commands that train encoders with settings of the user."""
     parser.add_argument("--method", metavar="FILE.py", help="train with the loss of your own method (docs/methods.md)")
+    parser.add_argument("--evaluate-on", metavar="DATASET", help="evaluate on this dataset instead of that of --data")
     add_sweep_options(parser)
 
 
 def add_sweep_options(parser: ArgumentParser) -> None:
     """Add the options that sweeps, searches and evaluations have in common."""
     parser.add_argument("--data", metavar="DATASET", help="use this dataset for training and evaluation")
-    parser.add_argument("--evaluate", metavar="NAME", help="the evaluation (default: linear_imagenet)")
+    parser.add_argument("--evaluate", metavar="NAME", help="the evaluation, or none (default: linear_imagenet)")
     parser.add_argument("--name", help="default: made from the other arguments")
     parser.add_argument(
         "--label",
@@ -132,6 +131,11 @@ def parse_setting_values(option: str, typed: Sequence[tuple[str, str]]) -> dict[
             raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
         values_by_setting[setting] = text if ":" in text else values
     return values_by_setting
+
+
+def parse_fixed_values(typed: Sequence[tuple[str, str]]) -> dict[str, Any]:
+    """Return the value that `--set` gives each setting."""
+    return {setting: _unwrap_single(values) for setting, values in parse_setting_values("--set", typed).items()}
 
 
 def _parse_number(value: Any) -> Any:

@@ -99,7 +99,7 @@ class ExpansionContext:
         profile before those of the profile that it extends.
         """
         conversions: dict[str, list[tuple[SettingConversion, str]]] = {}
-        for profile, document in self.profiles:
+        for profile, document in self.profiles if self.table.values != "recipe" else ():
             for where, section_conversions in (
                 (f"own.{name}", profile.own.get(name, {})),
                 (section, profile.section(section)),
@@ -215,7 +215,7 @@ def _apply_changes_and_profile(
             config = inline_views(config) if key in _VIEW_SETTINGS else config
         return config
 
-    if context.table.values == "profile":
+    if context.table.values != "paper":
         # the files in experiments/views and a method's recipe are at the paper's scale, so the profile converts them
         converted = {*_VIEW_SETTINGS, *(key for key, change in changes.items() if change.is_of_method)}
         config = apply_changes(unchanged.copy(), converted)

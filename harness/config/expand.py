@@ -17,7 +17,7 @@ from harness.config.shortcuts import apply_shortcuts
 from harness.config.sweep_file import SweepDocument, read_sweep, sweep_file_path
 from harness.config.sweep_labels import name_rows, read_row_values
 from harness.config.sweep_table import read_table_or_sweep
-from harness.config.table_file import TableFile, read_table_file
+from harness.config.table_file import NO_EVALUATION, TableFile, read_table_file
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -25,7 +25,6 @@ from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.run_key import run_key
 
-NO_EVALUATION = "none"
 MAX_SEEDS = 1000  # the most seeds of a table that can be requested; more can only be a typing mistake
 
 
@@ -87,18 +86,22 @@ def expand_table_file(
         replicates += _expand_cell(shortened, selected_seeds, context)
         if shortened.shortcut:
             forgone += _expand_cell(whole, selected_seeds, context)
+    ignores_profile = table.values == "recipe"
     needs_baseline = not any(declared_cell.untrained for declared_cell in cells) and not all(
         declared_cell.imported for declared_cell in cells
     )
-    continues = table.set.get(WEIGHTS) is not None and table.evaluate != NO_EVALUATION
+    continues = table.set.get(WEIGHTS) is not None
     needs_baseline = needs_baseline and not varies_backbone(table, cells)
-    if cell is None and needs_baseline and (continues or profile_file.untrained):
+    wants_baseline = (continues or ignores_profile or profile_file.untrained) and table.evaluate != NO_EVALUATION
+    if cell is None and needs_baseline and wants_baseline:
         untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
-        if continues or untrained[0].evaluation.has_untrained_baseline:
+        if continues or ignores_profile or untrained[0].evaluation.has_untrained_baseline:
             names, replicates = [*names, UNTRAINED_CELL], replicates + untrained
     seeds_declared = max(declared_cell.seeds or len(context.table.seeds) for declared_cell in cells)
     is_sweep = isinstance(document, SweepDocument)
-    note = profile_file.notes.get(table.table, "")
+    note = (
+        "The profile changes no setting of these runs." if ignores_profile else profile_file.notes.get(table.table, "")
+    )
     if shortcuts := list_shortcuts(replicates):
         note = f"{note} Shortcuts: {'; '.join(shortcuts)}.".lstrip()
         selected_seeds = tuple(dict.fromkeys(replicate.seed for replicate in replicates))
@@ -115,6 +118,7 @@ def expand_table_file(
         forgone=tuple(forgone),
         row_names={name: own_cell.title for name, own_cell in own_cells.items()},
         own_cells=own_cells,
+        ignores_profile=ignores_profile,
     )
 
 

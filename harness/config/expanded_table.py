@@ -108,6 +108,7 @@ class ExpandedTable:
         forgone: the runs that the cells with a shortcut would have without it.
         row_names: of a sweep or of own rows, what the table calls each cell.
         own_cells: of a table with own rows, the cells of these rows; commands execute no others.
+        ignores_profile: whether the runs are the same at every profile.
 
     """
 
@@ -124,6 +125,7 @@ class ExpandedTable:
     forgone: tuple[CellReplicate, ...] = ()
     row_names: Mapping[str, str] = field(default_factory=dict)
     own_cells: Mapping[str, OwnCell] = field(default_factory=dict)
+    ignores_profile: bool = False
 
     @property
     def name(self) -> str:

@@ -15,7 +15,7 @@ import yaml
 from harness.config.method_file import read_method_source
 from harness.config.search_space import SearchConfig
 from harness.config.site_settings import experiments_folder
-from harness.config.table_file import table_ids
+from harness.config.table_file import EVALUATION_PREFIX, NO_EVALUATION, table_ids
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.atomic_write import write_user_file
 from harness.core.paths import display_path
@@ -30,6 +30,7 @@ SWEEP_OPTIONS = {
     "evaluate": "--evaluate",
     "seeds": "--seeds",
     "data": "--data",
+    "evaluate_on": "--evaluate-on",
     "method": "--method",
     "beside": "--beside",
     "grid": "--grid",
@@ -55,10 +56,12 @@ class SweepFile:
     Settings are named as in recipes. The names of settings of the evaluation begin with `evaluate.`.
 
     Attributes:
-        recipe, evaluate: the names of files in experiments/recipes and experiments/evaluations.
+        recipe, evaluate: the names of files in experiments/recipes and experiments/evaluations; the evaluation may be
+            `none`.
         encoders: encoders that are evaluated instead of training a recipe; a saved sweep has the names of imports.
         seeds: the number of seeds for each combination of values; they are counted from `first_seed`.
         data: a dataset that replaces the dataset of the recipe and of the evaluation.
+        evaluate_on: a dataset that replaces that of the evaluation only.
         method: the Python file of a user's own method, relative to the file of the declaration.
         beside: recipes and files of own methods that become further rows. An own method gets all other settings of
             `recipe`. The values in `grid` and `paired` do not apply to these rows.
@@ -66,7 +69,7 @@ class SweepFile:
         paired: lists or ranges of the same length, whose first values belong together, and so on.
         set: settings that have the same new value in every cell.
         values: whether values are used as they are (`profile`), or stand for the paper's scale and are converted by the
-            profile, as in the paper's tables (`paper`).
+            profile, as in the paper's tables (`paper`). With `recipe`, the profile converts nothing at all.
         test: whether the report shows the test result of only the best cell (`chosen`), or of every cell (`all`).
         search: how the values in `paired` were chosen, if `harness search` has chosen them.
         best_of: the search whose best combination this sweep tests; only that search may replace this sweep.
@@ -83,12 +86,13 @@ class SweepFile:
     seeds: int = 1
     first_seed: int = 0
     data: str | None = None
+    evaluate_on: str | None = None
     method: str | None = None
     beside: tuple[str, ...] = ()
     grid: dict[str, Any] = field(default_factory=dict)
     paired: dict[str, Any] = field(default_factory=dict)
     set: dict[str, Any] = field(default_factory=dict)
-    values: Literal["profile", "paper"] = "profile"
+    values: Literal["profile", "paper", "recipe"] = "profile"
     test: Literal["chosen", "all"] = "chosen"
     search: SearchConfig | None = None
     best_of: str | None = None
@@ -121,6 +125,7 @@ class SweepDocument(YamlDocument):
         setting = _SECTION.sub("", key)
         places = [key, *(f"{section}.{setting}" for section in ("search.over", "grid", "paired", "set"))]
         places += ["beside"] if _RECIPE_OF_CELL.fullmatch(key) else []
+        places += ["evaluate_on"] if setting == f"{EVALUATION_PREFIX}data.dataset" else []
         places += ["data"] if setting.endswith("data.dataset") else ["encoders"] if key == "recipe" else []
         place = next((candidate for candidate in places if candidate in self.lines), key)
         return (
@@ -176,6 +181,9 @@ def read_sweep(path: Path, typed: str | None = None) -> tuple[SweepFile, SweepDo
         raise document.error("sweep", f"'{sweep.sweep}' {problem}; choose another name")
     if not sweep.recipe and not sweep.encoders:
         raise document.error("recipe", "is missing; name a file in experiments/recipes")
+    if sweep.evaluate == NO_EVALUATION and (sweep.search or sweep.encoders or sweep.evaluate_on):
+        problem = f"{NO_EVALUATION} leaves no score for a search, for imported encoders or for labelled images"
+        raise document.error("evaluate", f"{problem}; name an evaluation")
     if not 1 <= sweep.seeds <= 1000:
         raise document.error("seeds", f"must be 1 to 1000, not {sweep.seeds}")
     for key, text in {"caption": sweep.caption, **{f"labels.{name}": t for name, t in sweep.labels.items()}}.items():

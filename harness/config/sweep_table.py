@@ -13,7 +13,7 @@ from harness.config.method_file import read_method_settings
 from harness.config.own_rows import own_table_ids
 from harness.config.search_space import round_to_three_digits
 from harness.config.sweep_file import SweepFile, is_method_file, read_sweep, sweep_file_path, sweep_names
-from harness.config.table_file import EVALUATION_PREFIX, CellEntry, TableFile, read_table_file, table_ids
+from harness.config.table_file import EVALUATION_PREFIX, NO_EVALUATION, CellEntry, TableFile, read_table_file, table_ids
 from harness.config.yaml_document import YamlDocument
 from harness.core.paths import display_path
 from harness.specs.own_method import METHOD_SETTINGS_KEY
@@ -40,7 +40,9 @@ def sweep_to_table(sweep: SweepFile, document: YamlDocument) -> tuple[TableFile,
         if not setting.startswith(EVALUATION_PREFIX):
             problem = f"imported encoders are not trained; settings of the evaluation begin with `{EVALUATION_PREFIX}`"
             raise document.error(f"set.{setting}", problem)
-    data = {} if sweep.data is None else {"data.dataset": sweep.data, f"{EVALUATION_PREFIX}data.dataset": sweep.data}
+    labelled = None if sweep.evaluate == NO_EVALUATION else sweep.evaluate_on or sweep.data
+    datasets = {"data.dataset": sweep.data, f"{EVALUATION_PREFIX}data.dataset": labelled}
+    data = {setting: dataset for setting, dataset in datasets.items() if dataset is not None}
     table = TableFile(
         table=sweep.sweep,
         question="",

@@ -10,6 +10,7 @@ from harness.config.experiment_files import folder_for_kind, read_experiment_fil
 from harness.config.yaml_document import YamlDocument, document_to_dataclass
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
+NO_EVALUATION = "none"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,7 +48,7 @@ class TableFile:
         set: new values for settings of the recipe in all cells; a key that begins with `evaluate.` changes the
             evaluation.
         values: whether the new values are at the paper's scale and are converted by the profile (`paper`), or replace
-            the values of the profile (`profile`).
+            the values of the profile (`profile`), or those of the recipe, which no profile converts (`recipe`).
         seeds_of: whether each seed gives a new pretraining (`subject`) or only a new evaluation (`evaluation`). With
             `seeds_of: subject`, every evaluation has seed 0. With `seeds_of: evaluation`, each cell has a single
             pretraining, which has seed 0.
@@ -63,7 +64,7 @@ class TableFile:
     evaluate: str
     cells: tuple[CellEntry, ...]
     set: dict[str, Any] = field(default_factory=dict)
-    values: Literal["paper", "profile"] = "paper"
+    values: Literal["paper", "profile", "recipe"] = "paper"
     seeds_of: Literal["subject", "evaluation"] = "subject"
     own_cells: dict[str, str] = field(default_factory=dict)
 

@@ -73,6 +73,9 @@ METRICS: dict[str, Metric] = {
         # pretraining
         Metric("pretrain.top1", "Top-1", "percent", 1, guesses=1),
         Metric("pretrain.top5", "Top-5", "percent", 1, guesses=5),
+        Metric("pretrain.effective_rank", "Effective rank", "1", 3),
+        Metric("pretrain.spread", "Spread", "1", 3),
+        Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
         Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
         Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
         *with_held_out(

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import prepare_own_dataset
+from harness.data.preparation.prepare import OwnChoices, prepare_own_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.beton import Beton
@@ -19,6 +19,7 @@ from tests.data.test_every_dataset import silent
 from tests.data.test_own_images import FILES, shard
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
+RENAMING = OwnChoices(may_rename=True)
 
 
 def write_flat(folder: Path) -> Path:
@@ -43,7 +44,7 @@ def test_every_form_gives_the_same_training_images(tmp_path: Path) -> None:
         "ignored": ([shard(tmp_path / "ignored.parquet", images, [0, 1] * (len(images) // 2))], True),
     }
     for name, (source, no_labels) in forms.items():
-        prepare_own_dataset(name, data, silent, source, no_labels=no_labels)
+        prepare_own_dataset(name, data, silent, source, OwnChoices(no_labels=no_labels))
         prepared = DATASETS.pop(name)
         register_own_datasets(data)  # like a new process
         assert DATASETS[name] == prepared == DATASETS["flat"]
@@ -64,9 +65,9 @@ def test_a_folder_without_a_readable_image_is_refused(tmp_path: Path) -> None:
 def test_changed_images_get_another_name(tmp_path: Path) -> None:
     """Check that a folder with other images never replaces the earlier dataset, and that each finds its own again."""
     folder, data = write_flat(tmp_path / "photos"), tmp_path / "data"
-    assert prepare_own_dataset("photos", data, silent, folder, may_rename=True).dataset == "photos"
+    assert prepare_own_dataset("photos", data, silent, folder, RENAMING).dataset == "photos"
     (folder / "rose-3.jpg").unlink()
-    first, again = (prepare_own_dataset("photos", data, silent, folder, may_rename=True).dataset for _ in range(2))
+    first, again = (prepare_own_dataset("photos", data, silent, folder, RENAMING).dataset for _ in range(2))
     assert first == again != "photos"
     assert [open_dataset(name, data).manifest.counts["train"] for name in ("photos", first)] == [60, 59]
-    assert prepare_own_dataset("photos", data, silent, write_flat(folder), may_rename=True).dataset == "photos"
+    assert prepare_own_dataset("photos", data, silent, write_flat(folder), RENAMING).dataset == "photos"

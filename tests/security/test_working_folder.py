@@ -56,6 +56,7 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "rehearse": ("table5b", 2, NO_RAY),
     "accept": ("--profile laptop", 2, NO_RAY),
     "search": ("byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 2", 2, NO_RAY),
+    "pretrain": ("images --epochs 1 --batch 16 --encoder resnet_tiny", 2, NO_RAY),
     "evaluate": ("theirs", 2, NO_RAY),
     "doctor": ("table5b", 1, NO_RAY),
     "train": ("spec.json", 0, {}),

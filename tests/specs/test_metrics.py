@@ -17,6 +17,7 @@ def test_chance_level() -> None:
 def test_which_metrics_are_better_if_lower() -> None:
     """Check that lower values are better for losses and for depth errors only."""
     assert {name for name, metric in METRICS.items() if not metric.higher_is_better} == {
+        "pretrain.loss",
         "pretrain.align",
         "pretrain.uniform",
         "depth.rms",

@@ -93,5 +93,6 @@ def find_reader(name: str) -> DatasetReader:
 
 def subset_percents(name: str) -> tuple[int, ...]:
     """Return the sizes of a dataset's class-balanced subsets, in percent of its training images."""
-    has_own_classes = DATASETS[name].is_own and DATASETS[name].classes > 0
-    return SUBSET_PERCENTS if has_own_classes or original_name(name) in DATASETS_WITH_SUBSETS else ()
+    if DATASETS[name].is_own:
+        return SUBSET_PERCENTS if DATASETS[name].classes else ()
+    return SUBSET_PERCENTS if original_name(name) in DATASETS_WITH_SUBSETS else ()

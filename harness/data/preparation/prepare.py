@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 
@@ -50,6 +51,24 @@ from harness.specs.datasets import DATASETS, DatasetFacts, register_own_datasets
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
+
+
+class OwnChoices(NamedTuple):
+    """How a user's images become a dataset.
+
+    Attributes:
+        longest_side: larger images are stored with this number of pixels on their longer side.
+        no_labels: whether subfolders and columns of labels mean nothing.
+        may_rename: whether a hash is added to a name that other images have.
+
+    """
+
+    longest_side: int | None = None
+    no_labels: bool = False
+    may_rename: bool = False
+
+
+NO_CHOICES = OwnChoices()
 
 
 def no_progress(_done: int, _total: int) -> None:
@@ -93,20 +112,17 @@ def prepare_own_dataset(
     directory: Path,
     say: PrintLine,
     images: Path | Sequence[str],
+    choices: OwnChoices = NO_CHOICES,
     *,
-    longest_side: int | None = None,
     skip_broken: bool = False,
-    no_labels: bool = False,
-    may_rename: bool = False,
     progress: ProgressCallback = no_progress,
 ) -> Manifest:
     """Write the dataset `name` from a user's own images, unless it is already prepared from the same images.
 
-    `images` is a folder, or the names of parquet files. With `no_labels`, subfolders and columns of labels mean
-    nothing. If `longest_side` is given, larger images are stored with this number of pixels on their longer side.
-    If the folder `directory`/`name` exists and contains anything else, a hash is added to the name with `may_rename`,
-    and DataError is raised without.
+    `images` is a folder, or the names of parquet files. Raises DataError if the folder `directory`/`name` exists and
+    contains anything else, unless the dataset may be renamed.
     """
+    longest_side, no_labels, may_rename = choices
     check_own_name(name)
     source, facts = read_own_images(images, lambda line: say(f"{name}: {line}"), no_labels)
     facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts

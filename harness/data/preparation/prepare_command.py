@@ -12,7 +12,7 @@ from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.download import ARCHIVES, download_source
-from harness.data.preparation.prepare import add_image_list, prepare_dataset, prepare_own_dataset
+from harness.data.preparation.prepare import OwnChoices, add_image_list, prepare_dataset, prepare_own_dataset
 from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
@@ -115,17 +115,8 @@ def _prepare_with_progress(
         if not options.own:
             prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
             return name
-        return prepare_own_dataset(
-            name,
-            directory,
-            say,
-            options.own,
-            longest_side=options.longest_side,
-            skip_broken=options.skip_broken,
-            no_labels=options.no_labels,
-            may_rename=may_rename,
-            progress=bar,
-        ).dataset
+        choices, skips = OwnChoices(options.longest_side, options.no_labels, may_rename), options.skip_broken
+        return prepare_own_dataset(name, directory, say, options.own, choices, skip_broken=skips, progress=bar).dataset
 
 
 def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:

@@ -14,9 +14,7 @@ IMAGE_SUFFIXES = (
     *(".jpg", ".jpeg", ".jpe", ".jfif", ".pjpeg", ".mpo"),
     *(".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".ppm", ".pgm", ".pbm", ".pnm"),
 )
-LAYOUT = (
-    "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>, unless you give --no-labels"
-)
+LAYOUT = "images must be in FOLDER/<class>, or in FOLDER/train/<class> and FOLDER/test/<class>; or give --no-labels"
 # what is left out of a dataset
 HIDDEN = "hidden files or folders"
 WITHOUT_CLASS = "files outside the folders of classes"

@@ -117,6 +117,11 @@ class Beton:
         columns = (self.indices, self.labels, self.heights, self.widths, self.sizes, self._checksums)
         return hashlib.sha256(np.stack(columns).astype("<i8").tobytes()).hexdigest()
 
+    def count_shared_images(self, other: Beton) -> int:
+        """Return how many of the images have the size in bytes and the checksum of an image in another file."""
+        ours, theirs = (file.sizes << 32 | file._checksums.astype(np.int64) for file in (self, other))
+        return int(np.isin(ours, theirs).sum())
+
     def image_bytes(self, position: int) -> Bytes:
         """Return the bytes of an image without copying them: a JPEG file, or the pixels row by row."""
         return self.bytes[self.starts[position] : self.starts[position] + self.sizes[position]]

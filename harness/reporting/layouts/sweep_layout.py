@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ClassVar, Self
 
@@ -24,7 +24,7 @@ from harness.config.sweep_labels import (
     value_to_label,
 )
 from harness.config.sweep_table import method_title, sweep_combinations, varied_settings
-from harness.config.table_file import read_table_file
+from harness.config.table_file import NO_EVALUATION, read_table_file
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -33,6 +33,7 @@ from harness.reporting.layouts.table_layout import NumberColumn, PaperNumber, Ro
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS, held_out_name
+from harness.specs.pretraining import PretrainSpec
 
 TRIAL_COLUMN, STOPPED_COLUMN = "trial", "stopped"  # the columns that only the table of a search has
 # the files of the encoders that BYOL's authors have released, with the table and cell of their published results
@@ -43,7 +44,12 @@ _EVALUATION_TITLES = {
     "knn": "nearest neighbours",
     "semi": "semi-supervised fine-tuning",
     "finetune": "fine-tuning",
+    "pretrain": "no evaluation",
 }
+# what the table of a sweep without an evaluation shows; supervised training has only the last
+TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss")
+# the settings of which every caption states the values, in words of its own
+_STATED_SETTINGS = ("model.encoder", "model.weights", "data.image_size", "schedule.epochs")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,7 +93,8 @@ class SweepLayout(TableLayout):
 
     def metric_title(self, metric: str) -> str:
         title = METRICS[metric].title
-        return self.metric_titles.get(metric, title if metric == self.held_out_metric else f"{title}, test")
+        is_test = metric != self.held_out_metric and metric not in TRAINING_METRICS
+        return self.metric_titles.get(metric, f"{title}, test" if is_test else title)
 
     def number_columns(self) -> list[NumberColumn]:
         return [replace(column, headings=(self.metric_title(column.metric),)) for column in super().number_columns()]
@@ -136,7 +143,8 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
         else next(name for name in METRICS if name.startswith(f"{evaluation_name}."))
     )
     held_out = held_out_name(tested)
-    if held_out not in METRICS and sweep.test == "chosen":
+    is_evaluated = sweep.evaluate != NO_EVALUATION
+    if is_evaluated and held_out not in METRICS and sweep.test == "chosen":
         problem = f"'{sweep.evaluate}' has no score on a held-out split, so there is nothing to choose by"
         raise ConfigError(f"{document.where('evaluate')}: {problem}; show all test results with `test: all`")
     values = read_row_values(sweep, document, expansion.replicates)
@@ -154,6 +162,11 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
     untrained = (UNTRAINED_CELL,) if UNTRAINED_CELL in expansion.cells else ()
     rows += [{"cell": cell, next(iter(titles)): names[cell]} for cell in untrained]
     shown = tuple(metric for metric in ((held_out,) if sweep.search else (held_out, tested)) if metric in METRICS)
+    if not is_evaluated:
+        trained = (one.pretraining for one in expansion.replicates if one.pretraining)
+        shown = (
+            TRAINING_METRICS[-1:] if all(one.objective.name == "supervised" for one in trained) else TRAINING_METRICS
+        )
     paper, source = _published_numbers(sweep, tested)
     return SweepLayout(
         table=expansion.table,
@@ -166,7 +179,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
         axes=(METHOD_COLUMN, *axes) if axes and len(sweep.encoders) > 1 else axes,
         baseline_cells=(*beside, *untrained),
         held_out_metric=held_out if held_out in METRICS else "",
-        tested_cells=None if sweep.test == "all" else (),
+        tested_cells=None if sweep.test == "all" or not is_evaluated else (),
         search=sweep.search,
         best_table=best_sweep_name(expansion.table) if sweep.search else "",
         rung_columns=tuple(rungs),
@@ -212,17 +225,27 @@ def _published_numbers(sweep: SweepFile, metric: str) -> tuple[dict[str, dict[st
     return paper, "; ".join(dict.fromkeys(sources))
 
 
+def _describe_encoders(sweep: SweepFile, pretrainings: Sequence[PretrainSpec]) -> str:
+    """Return the networks and image sizes that are really trained, which a profile may have replaced."""
+    models = [spec.model for spec in pretrainings]
+    encoders = dict.fromkeys(model.encoder + f" x{model.width}" * (model.width > 1) for model in models)
+    sizes = sorted({spec.data.image_size for spec in pretrainings})
+    weights = sweep.set.get("model.weights")
+    start = f" continued from {read_description(str(weights)).title}" if weights else ""
+    return f"{join_words(encoders)}{start} at {join_words([str(size) for size in sizes])} px"
+
+
 def _write_caption(sweep: SweepFile, expansion: ExpandedTable, evaluation_name: str) -> str:
     """Return what a sweep compares, followed by its training and evaluation, which a user's caption cannot hide."""
     replicates = [one for one in expansion.replicates if one.cell != UNTRAINED_CELL]
     evaluation = _EVALUATION_TITLES.get(evaluation_name.partition("_")[0], sweep.evaluate.replace("_", " "))
     pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
     if pretrainings:
-        setup = [describe_training(pretrainings, replicates), evaluation]
+        setup = [_describe_encoders(sweep, pretrainings), describe_training(pretrainings, replicates), evaluation]
     else:
         setup = [f"{evaluation} on {replicates[0].evaluation.data.dataset}"]
     used = replicates[0].settings
-    changed = title_settings(sweep, (name for name in sweep.set if name != "schedule.epochs"))
+    changed = title_settings(sweep, (name for name in sweep.set if name not in _STATED_SETTINGS))
     set_values = {title: value_to_label(used.get(name, sweep.set[name])) for name, title in changed.items()}
     setup.append(describe_values(set_values))
     subject = "imported encoders" if sweep.encoders else title_method(sweep, method_title(sweep))

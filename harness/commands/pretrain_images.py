@@ -1,0 +1,86 @@
+"""Prepare the images that `harness pretrain` names, and find out what its recipe has to know about them."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+
+from harness.commands.output import print_line, print_warning
+from harness.config.one_gpu_recipe import LARGEST_SIZE
+from harness.core.errors import DataError
+from harness.data.preparation.prepare_command import (
+    PrepareOptions,
+    generate_missing_datasets,
+    prepare_within_memory_limit,
+)
+from harness.data.storage.beton import Beton
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, register_own_datasets
+
+# For views of 224 pixels, images are stored about as large as those of ImageNet. Decoding a photograph of a camera
+# for every view would keep the GPU waiting.
+STORED_SIDE = 500
+
+
+class PretrainImages(NamedTuple):
+    """The datasets for pretraining and for evaluation, with the number and the median shorter side of the former."""
+
+    dataset: str
+    labelled: str | None
+    count: int
+    shorter_side: float
+
+
+def prepare_images(images: str, labelled: str | None, view_size: int | None, directory: Path) -> PretrainImages:
+    """Prepare both sets of images; if they are the same, the test images are left out of the pretraining."""
+    register_own_datasets(directory)
+    for word in filter(None, (images, labelled)):
+        if not (os.path.isdir(word) or word.endswith(".parquet") or word in DATASETS):
+            remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
+            raise DataError(f"there is no folder and no dataset {word}", remedy)
+    side = STORED_SIDE * max(view_size or 0, LARGEST_SIZE) // LARGEST_SIZE
+    tested = _open_images(labelled, side, directory, no_labels=False) if labelled else None
+    if tested and not tested.classes:
+        raise DataError(f"--evaluate-on {labelled}: these images have no labels", "put them in a folder for each class")
+    if tested and labelled and os.path.realpath(labelled) == os.path.realpath(images):
+        trained = tested
+    else:
+        trained = _open_images(images, side, directory, no_labels=True)
+    training = Beton(trained.beton_path("train"))
+    if tested and tested is not trained and (seen := Beton(tested.beton_path("test")).count_shared_images(training)):
+        problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
+        print_warning(f"{problem}; name the same folder twice to leave them out")
+    shorter_side = float(np.median(np.minimum(training.heights, training.widths)))
+    return PretrainImages(
+        trained.manifest.dataset, tested.manifest.dataset if tested else None, len(training), shorter_side
+    )
+
+
+def _open_images(word: str, side: int, directory: Path, no_labels: bool) -> Dataset:
+    """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
+    is_folder = os.path.isdir(word)
+    if not is_folder and word in DATASETS:
+        generate_missing_datasets([word], directory, print_line)
+        return open_dataset(word, directory)
+    options = PrepareOptions(
+        imagefolder=Path(word) if is_folder else None,
+        parquet=None if is_folder else [word],
+        longest_side=side,
+        skip_broken=True,
+        no_labels=no_labels,
+    )
+    name = prepare_within_memory_limit(_name_dataset(word), options, directory, print_line, may_rename=True)
+    return open_dataset(name, directory)
+
+
+def _name_dataset(word: str) -> str:
+    """Return a name for the images of a folder or a pattern that no public dataset has."""
+    path = Path(os.path.abspath(word))
+    stem = path.name.removesuffix(".parquet") if os.path.exists(word) else path.parent.name
+    name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
+    is_public = name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_own)
+    return f"{name}-own" if is_public else name

@@ -1,0 +1,181 @@
+"""Test `harness pretrain`, and sweeps that evaluate on other images or on none."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+import harness
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.one_gpu_recipe import choose_image_size
+from harness.config.sweep_file import sweep_names
+from harness.data.raw_files.synthetic import write_file
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.planning.gpus import ClusterGpus
+from harness.planning.machines import find_machine
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.scheduling.driver import DriverOutcome
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.spec_file import write_spec
+from tests.data.test_own_images import FILES, by_hash
+from tests.support import CHECKOUT
+from tests.support.sweeps import declare
+
+pytestmark = pytest.mark.usefixtures("elsewhere", "only_public_datasets", "photos")
+TINY = ["--encoder", "resnet_tiny", "--image-size", "16", "--batch", "30", "--epochs", "2"]
+Declare = Callable[..., PretrainSpec]
+
+
+@pytest.fixture
+def photos(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write 60 images to a flat folder and to one with classes, on a machine without a GPU."""
+    for name, content in FILES.items():
+        write_file(elsewhere / "photos" / name.replace("/", "-"), content)
+        write_file(elsewhere / "garden" / name, content)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.delenv("HARNESS_DATA", raising=False)
+    for module in ("data.preparation.prepare_command", "commands.encoders"):  # a child takes seconds to start
+        monkeypatch.setattr(f"harness.{module}.run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+
+
+@pytest.fixture
+def declared(monkeypatch: pytest.MonkeyPatch) -> Declare:
+    """Return a function that saves the sweep `mine` by `harness pretrain`, and returns its pretraining."""
+    monkeypatch.setattr("harness.commands.sweep.run", lambda *_: 1)
+
+    def save(*arguments: str) -> PretrainSpec:
+        assert main(["pretrain", *arguments, "--name", "mine"]) == 1
+        spec = expand_table(sweep_names()[-1], "laptop").replicates[0].pretraining
+        assert spec is not None
+        return spec
+
+    return save
+
+
+@pytest.fixture
+def without_ray(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Execute the runs of commands in this process."""
+
+    def execute(plan: Plan, site: Site, _started: float) -> DriverOutcome:
+        for spec in plan.specs.values():
+            write_spec(site.runs, spec)
+        for run in plan.missing:
+            execute_run(run.key, RunContext(runs=str(site.runs.path), data=str(site.data), commit="test", threads=1))
+        return DriverOutcome((), (), {}, 0.0, 0.0, ClusterGpus(0))
+
+    monkeypatch.setattr("harness.commands.run._execute_missing", execute)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_ray")
+def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the whole way without labels: every file that the end names exists, and Python finds the same run."""
+    write_file(Path("photos/broken.jpg"), b"text")
+    assert main(["pretrain", "photos", *TINY]) == 0
+    said = capsys.readouterr().out
+    assert "left out of train: broken.jpg" in said
+    assert "BYOL (resnet_tiny at 16 px, 2 epochs on photos, no evaluation" in said
+    assert re.search(r"\| BYOL +(\|[ *]+[\d.]+[^|]*){3}\|", said), "effective rank, spread and loss"
+    assert "at the profile" not in said
+    assert re.search(r"^verdict: (learning|collapsed): spread", said, re.MULTILINE)
+    for word in ("curves", "encoder"):
+        assert Path(re.findall(rf"^{word}: (\S+)$", said, re.MULTILINE)[0]).is_file()
+    encoder = harness.pretrain(Path("photos"), encoder="resnet_tiny", image_size=16, batch=30, epochs=2)
+    assert "1 of 1 runs are finished" in capsys.readouterr().out
+    image = Path("photos/rose-1.jpg")
+    assert encoder.embed(image).equal(harness.load_encoder("pretrain-photos").embed(image))
+
+
+def test_no_profile_shrinks_the_recipe(declared: Declare, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the documented recipe on a GPU without bfloat16, and that it is the same run at every profile."""
+    monkeypatch.setattr("harness.commands.planning.find_local_machine", lambda: find_machine("t4", "here"))
+    spec = declared("photos", "--batch", "32", "--image-size", "224")
+    assert (spec.model.encoder, spec.model.projector, spec.data.image_size) == ("resnet18", (4096, 256), 224)
+    assert (spec.schedule.epochs, spec.optimizer.base_lr, spec.precision) == (300, 2.0, "float16")
+    assert expand_table("mine", "imagenet").runs() == expand_table("mine", "laptop").runs()
+    assert [choose_image_size(side) for side in (8, 32, 127, 3000)] == [32, 32, 96, 224]
+
+
+def test_methods_and_settings_of_the_user(declared: Declare) -> None:
+    """Check that a built-in name and a file give their methods, and that `--set` wins over the recipe."""
+    simclr = declared("photos", *TINY, "--method", "simclr", "--set", "optimizer.base_lr=0.7")
+    assert (simclr.objective.beta, simclr.optimizer.base_lr) == (1.0, 0.7)
+    dino = declared("photos", *TINY, "--batch", "32", "--method", str(CHECKOUT / "examples/methods/dino.py"))
+    assert (dino.objective.name, dino.optimizer.name) == ("own", "adamw")
+    assert dino.optimizer.base_lr == 5e-4 * 32 / 256, "the rule of DINO's paper"
+
+
+def test_weights_are_continued_at_a_lower_rate(declared: Declare, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that given weights are used unless `--from-scratch` is given, and that the user is told which."""
+    checkpoint = str(CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl")
+    arguments = ["photos", *TINY[2:], "--encoder", checkpoint]
+    continued = declared(*arguments)
+    assert f"continued from {checkpoint}" in capsys.readouterr().out
+    scratch = declared(*arguments, "--from-scratch")
+    assert "from random weights" in capsys.readouterr().out
+    assert (continued.model.weights is not None, continued.optimizer.base_lr) == (True, 0.2)
+    assert (scratch.model.weights, scratch.optimizer.base_lr) == (None, 2.0)
+
+
+def test_test_images_are_left_out_or_named(declared: Declare, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the evaluation on other images, before and after, and what becomes of test images in the pretraining."""
+    assert declared("photos", *TINY, "--evaluate-on", "garden").data.dataset == "photos"
+    tested = sum(by_hash(name) == "test" for name in FILES)
+    assert f"{tested} test images of garden are also in photos" in capsys.readouterr().err
+    evaluations = {one.cell: one.evaluation.data.dataset for one in expand_table("mine", "imagenet").replicates}
+    assert evaluations == {"byol_r50_300ep": "garden", "untrained": "garden"}
+    assert declared("garden", *TINY, "--evaluate-on", "./garden").data.dataset == "garden"
+    assert f"2 epochs of {len(FILES) - tested} images" in capsys.readouterr().out
+
+
+def test_a_cpu_is_told_what_is_feasible(declared: Declare, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a long training is neither started nor shrunk, and that the suggested options are accepted."""
+    long = ["photos", "--encoder", "resnet50", "--image-size", "224", "--batch", "32", "--epochs", "3000"]
+    assert main(["pretrain", *long]) == 2
+    (suggested,) = re.findall(
+        r"without a GPU, this takes .*; (--image-size .*) fits into an hour", capsys.readouterr().err
+    )
+    assert main(["pretrain", *long, "--plan"]) == 0
+    assert sweep_names() == []
+    assert declared(*long, *suggested.split()).schedule.epochs < 3000
+    assert declared(*long, "--anyway").schedule.epochs == 3000
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        ("pretrain photos", "photos has 60 images, fewer than a batch of 256; add images, or give --batch 60 or less"),
+        ("pretrain fotos", "there is no folder and no dataset fotos"),
+        ("pretrain photos --method moco", "there is no method moco; name byol, simclr, or a .py file"),
+        ("pretrain garden --evaluate-on photos", "--evaluate-on photos: these images have no labels"),
+        ("sweep byol_r50_300ep --data bare", "bare has no labels to evaluate on; name a dataset with labels by"),
+        ("sweep byol_r50_300ep --evaluate none --evaluate-on digits", "none leaves no score"),
+        (
+            "search byol_r50_300ep --data bare --evaluate-on digits --over optimizer.base_lr=log:0.1:1",
+            "a search compares trainings by their nearest neighbours on held-out images",
+        ),
+    ],
+)
+def test_bad_input(arguments: str, words: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that bad input ends in one sentence before a sweep is saved."""
+    assert main(["prepare", "bare", "--imagefolder", "garden", "--no-labels"]) == 0
+    assert main(arguments.split()) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert words in line
+    assert sweep_names() == []
+
+
+def test_a_sweep_on_images_without_labels() -> None:
+    """Check that a sweep pretrains on one dataset and evaluates on another, or on none, with the same pretraining."""
+    assert main(["prepare", "photos", "--imagefolder", "photos"]) == 0
+    declare(["sweep", "byol_r50_300ep", "--data", "photos", "--evaluate-on", "digits", "--name", "other"])
+    declare(["sweep", "byol_r50_300ep", "--data", "photos", "--evaluate", "none", "--name", "alone"])
+    other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates
+    assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
+    assert alone.keys == (other.subject_key,)
