@@ -250,8 +250,9 @@ def _statistics(state: TrainingState) -> Tensor:
 
 
 def _target(state: TrainingState) -> Tensor:
-    """Return a copy of the weights that get no gradient, such as a target network's, or a single 0."""
-    return _concatenate([parameter for parameter in state.method.parameters() if not parameter.requires_grad])
+    """Return a copy of what changes without gradients, such as a target network and a queue, or a single 0."""
+    frozen = [parameter for parameter in state.method.parameters() if not parameter.requires_grad]
+    return _concatenate([*frozen, *(buffer for buffer in state.own_buffers().values() if buffer.is_floating_point())])
 
 
 def _concatenate(tensors: list[Tensor]) -> Tensor:

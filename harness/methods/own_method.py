@@ -18,6 +18,7 @@ from harness.core.errors import ConfigError, UserError, first_line
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs
 from harness.models.encoder import Encoder
+from harness.models.foreign_norm import adopt_batch_norms
 from harness.specs.own_method import TERM_PREFIX, range_limits
 from harness.specs.pretraining import PretrainSpec
 
@@ -41,6 +42,7 @@ def build_own_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method
             raise ConfigError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise ConfigError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
+    adopt_batch_norms(method, identity.name)  # those in its heads, too, must share their statistics between processes
     method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
     return method
 

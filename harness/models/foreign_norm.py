@@ -48,9 +48,9 @@ class AdoptedBatchNorm(BatchNorm):
         return y
 
 
-def adopt_batch_norms(network: nn.Module) -> None:
+def adopt_batch_norms(network: nn.Module, called: str = "the encoder") -> None:
     """Replace every foreign batch norm inside `network`; raise ConfigError if one computes what ours cannot."""
-    check_trainable("the encoder", find_training_obstacle(network))
+    check_trainable(called, find_training_obstacle(network))
     adopted: dict[nn.Module, AdoptedBatchNorm] = {}  # a layer that is used in two places must remain one layer
     for name, layer in list(network.named_modules(remove_duplicate=False)):
         if not isinstance(layer, _BatchNorm):

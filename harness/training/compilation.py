@@ -169,7 +169,8 @@ def compile_networks(state: TrainingState, backend: Backend = "inductor") -> Non
     """
     state.join_views()
     for network in state.networks:
-        _compile_blocks(network, backend)
+        # a teacher in evaluation mode gets whole batches, of one or several views, which must not be filled up
+        _compile_blocks(network, backend, fills_batches=network.training)
 
 
 @torch.no_grad()
@@ -248,7 +249,7 @@ def _describe_distance(distance: float, tolerance: float) -> str | None:
     return None if distance <= tolerance else f"is off by {distance:.2g} (relative error) when compiled"
 
 
-def _compile_blocks(network: nn.Module, backend: Backend) -> None:
+def _compile_blocks(network: nn.Module, backend: Backend, fills_batches: bool = True) -> None:
     torch._dynamo.config.recompile_limit = RECOMPILE_LIMIT
     torch._dynamo.config.accumulated_recompile_limit = 8 * RECOMPILE_LIMIT
     for block in network.modules():
@@ -258,9 +259,10 @@ def _compile_blocks(network: nn.Module, backend: Backend) -> None:
         torch._inductor.config.fallback_random = True  # dropout then draws the same masks as without compilation
         for block in _find_repeated_blocks(encoder):
             block.compile(dynamic=False, backend=backend)  # code that torch cannot trace runs as it is
-    batches = _EqualBatches()
-    network.register_forward_pre_hook(batches.fill_up)
-    network.register_forward_hook(batches.cut)
+    if fills_batches:
+        batches = _EqualBatches()
+        network.register_forward_pre_hook(batches.fill_up)
+        network.register_forward_hook(batches.cut)
 
 
 def _find_repeated_blocks(module: nn.Module, is_listed: bool = False) -> list[nn.Module]:

@@ -1,7 +1,7 @@
 """Check the first updates of a run for mistakes that raise no error but make its results useless.
 
 The mistakes are: the target network is the online network itself, its moving average leaves out updates, several
-processes use the same images, or batch statistics are computed over a wrong number of images.
+processes use the same images or keep different queues, or batch statistics are computed over a wrong number of images.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from harness.training.state import TrainingState
 CHECKED_UPDATES = 500  # number of updates that are checked, at the start of a training
 CHECK_EVERY = 25  # number of updates between two checks; more frequent checks would often wait for the GPU
 LOSS_RANGE_TOLERANCE = 1e-3  # by this much a loss may exceed its bounds, because of rounding
+BUFFER_TOLERANCE = 1e-6  # for the sums of a buffer in two processes, relative to the sum of its absolute values
 
 
 class InvariantError(RuntimeError):
@@ -32,6 +33,8 @@ class InvariantError(RuntimeError):
 def check_state(state: TrainingState, spec: PretrainSpec) -> None:
     """Check the networks after an update; raise InvariantError for the first mistake that is found."""
     mistake = _find_target_mistake(state, spec) or _find_statistics_mistake(state.ranks, spec)
+    if state.step % CHECK_EVERY == 1 and state.ranks.plan.world > 1:
+        mistake = mistake or _find_buffer_mistake(state)
     if mistake:
         raise InvariantError(f"update {state.step}: {mistake}")
 
@@ -103,6 +106,16 @@ def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None
         return "a gradient reaches the target network"
     expected = state.step if kind == "ema" else 0
     return None if target.updates == expected else f"the target was updated {target.updates} times, not {expected}"
+
+
+def _find_buffer_mistake(state: TrainingState) -> str | None:
+    """Return a message if the processes disagree about a buffer of the method; a checkpoint holds only the first's."""
+    for name, buffer in state.own_buffers().items():
+        own = torch.stack([buffer.double().sum(), buffer.double().abs().sum()])
+        sums, sizes = state.ranks.gather_all(own[None]).cpu().unbind(1)
+        if sums.max() - sums.min() > BUFFER_TOLERANCE * sizes.max():
+            return f"`self.{name}` differs between the processes; change it only from `self.collect(name)`"
+    return None
 
 
 def _find_statistics_mistake(ranks: Ranks, spec: PretrainSpec) -> str | None:

@@ -6,7 +6,7 @@ other optimizer that is not fused, it makes the CPU wait for the GPU in every up
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 import torch
@@ -28,6 +28,7 @@ class LossScaler:
         self.scale = torch.full((), INITIAL_SCALE, dtype=torch.float32, device=device)
         self.good_updates = torch.zeros((), dtype=torch.int32, device=device)  # since the scale last changed
         self.skipped_updates = torch.zeros((), dtype=torch.int32, device=device)
+        self._overflow = torch.zeros((), dtype=torch.bool, device=device)  # in the last update
 
     @contextmanager
     def undo_on_overflow(self, optimizer: TorchOptimizer, norms: Sequence[BatchNorm]) -> Iterator[None]:
@@ -53,8 +54,21 @@ class LossScaler:
             for tensor in (*weights, *statistics, *_list_moments(optimizer)):
                 # moments that the optimizer has only just created go back to 0
                 torch.where(overflow, before.get(id(tensor), zero), tensor, out=tensor)
+        self._overflow = overflow
         self.skipped_updates += overflow
         torch._amp_update_scale_(self.scale, self.good_updates, found, 2.0, 0.5, GROWTH_INTERVAL)
+
+    @contextmanager
+    def keep_buffers_on_overflow(self, list_buffers: Callable[[], dict[str, Tensor]]) -> Iterator[None]:
+        """Undo what the `with` block does to a method's buffers, if the last update was undone.
+
+        The outputs of such an update may not be finite, and would stay in a queue or a centre. The buffers are listed
+        again afterwards, because the block may assign new tensors to their names.
+        """
+        before = {name: buffer.clone() for name, buffer in list_buffers().items()}
+        yield
+        for name, buffer in list_buffers().items():
+            buffer.copy_(torch.where(self._overflow, before[name], buffer))
 
     def metrics(self) -> dict[str, float]:
         """Return the scale and the number of updates that were undone, for which the CPU waits for the device."""

@@ -145,7 +145,8 @@ class Pretraining:
         return train_step(state, [(*group, *labels) for group in groups])[0]
 
     def _seed_random_layers(self, step: int) -> None:
-        if self.state.may_skip_layers:  # our own networks draw no random numbers, and seeding takes the host's time
+        # our own networks and methods draw no random numbers, and seeding takes the host's time
+        if self.state.may_skip_layers or self.spec.objective.method is not None:
             seed_random_layers(self.spec.seed, step, self.ranks.plan.rank)
 
     def stalled_ms(self) -> float | None:

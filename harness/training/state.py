@@ -14,6 +14,7 @@ from torch import Tensor, nn
 
 from harness.methods.base import Method
 from harness.models import norm
+from harness.models.encoder import Encoder
 from harness.models.resnet import find_foreign_encoders
 from harness.specs.base import Precision
 from harness.specs.pretraining import OptimizerSpec
@@ -75,6 +76,22 @@ class TrainingState:
     def batch_norms(self) -> list[norm.BatchNorm]:
         """The batch norms of all networks; they are found only once, because the search takes the host's time."""
         return norm.find_batch_norms(self.method)
+
+    @cached_property
+    def _buffer_owners(self) -> dict[str, nn.Module]:
+        """The modules with buffers of the method's own, by the prefix of these buffers' names."""
+        encoders = [module for module in self.method.modules() if isinstance(module, Encoder)]
+        layers = {*self.batch_norms, *(layer for encoder in encoders for layer in encoder.modules())}
+        return {
+            f"{name}." if name else "": module
+            for name, module in self.method.named_modules()
+            if module._buffers and module not in layers and not type(module).__module__.startswith("torch.")
+        }
+
+    def own_buffers(self) -> dict[str, Tensor]:
+        """Return the buffers that the method changes itself, such as a queue or a centre, by name; BYOL has none."""
+        owners = self._buffer_owners.items()
+        return {prefix + name: each for prefix, module in owners for name, each in module.named_buffers(recurse=False)}
 
     def trained_parameters(self) -> list[nn.Parameter]:
         """Return the parameters that the optimizer changes."""

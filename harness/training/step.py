@@ -45,6 +45,7 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
         # If the whole update is a single group, the processes have shared their statistics already.
         update_running_stats(state.batch_norms, across=None if ranks.plan.groups == 1 else ranks.world_group)
     method.outputs = {name: torch.cat([output[name] for output in outputs]) for name in outputs[0]}
-    method.after_update(state.step, state.total)
+    with scaler.keep_buffers_on_overflow(state.own_buffers) if scaler else nullcontext():
+        method.after_update(state.step, state.total)
     state.step += 1
     return torch.stack(losses).mean(), method.outputs

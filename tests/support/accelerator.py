@@ -98,6 +98,7 @@ class RemoteTensor(Tensor):
 Waits = Counter[str]  # number of reads and copies that make the host wait, by file:line in the harness
 _counting: list[Waits] = []
 _page_locked: dict[int, torch.UntypedStorage] = {}  # page-locked memory by its address
+_generators: dict[int, torch.Generator] = {}  # the generators of the simulated device, by their address
 _READING = ("aten::_local_scalar_dense", "aten::equal", "aten::nonzero", "aten::masked_select", "aten::_unique2")
 _MIXING = ("aten::copy_", "aten::_copy_from")
 
@@ -127,6 +128,21 @@ def count_host_waits() -> Iterator[Waits]:
     finally:
         _counting.pop()
         _page_locked.clear()
+
+
+@contextmanager
+def allow_generators() -> Iterator[None]:
+    """Let `torch.Generator(DEVICE)` succeed, which torch offers only to devices that are written in C++."""
+    on_cpu = torch.Generator
+
+    def create(device: torch.device | str = CPU) -> torch.Generator:
+        generator = on_cpu()
+        if torch.device(device).type == NAME:
+            _generators[generator._cdata] = generator
+        return generator
+
+    with mock.patch("torch.Generator", create):
+        yield
 
 
 def _blocks(target: Any, source: Any, non_blocking: bool = False) -> bool:
@@ -186,7 +202,7 @@ def _run(operator: Any, args: Any, kwargs: dict[str, Any]) -> Any:
 
 def _check(name: str, tensors: list[Tensor], kwargs: dict[str, Any]) -> None:
     """Raise CUDA's error for a CPU generator or CPU tensor; copies and tensors with a single number are allowed."""
-    if kwargs.get("generator") is not None:
+    if (generator := kwargs.get("generator")) is not None and generator._cdata not in _generators:
         raise RuntimeError(f"Expected a '{NAME}' device type for generator but found 'cpu'")
     for each in tensors if name not in _MIXING else ():
         if not isinstance(each, RemoteTensor) and each.ndim:

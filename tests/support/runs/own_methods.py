@@ -2,19 +2,41 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from harness.config.method_file import read_method_settings
 from harness.specs.own_method import METHOD_RECIPE_KEY, MethodSource
 from harness.specs.pretraining import PretrainSpec
+from harness.specs.views import FurtherViews
 from tests.support import CHECKOUT
-from tests.support.runs.small_pretrainings import pretrain_spec
+from tests.support.runs.small_pretrainings import VIEW, pretrain_spec
 
-EXAMPLE_METHODS = {
-    name: CHECKOUT / "examples" / "methods" / f"{name}.py"
-    for name in ("barlow_twins", "vicreg", "simsiam", "moco", "dino", "lejepa")
-}
+EXAMPLE_METHODS = {path.stem: path for path in sorted((CHECKOUT / "examples" / "methods").glob("*.py"))}
+MULTI_CROP_EXAMPLES = ("dino", "lejepa")
+LARGEST_SIZE = 64  # of the examples' queues and heads, in tests
+MODULE_METHOD = """import torch
+from harness.methods import Method, method
+
+@method()
+class Mine(Method):
+    def __init__(self, spec, encoder):
+        super().__init__()
+        self.backbone, self.head = encoder, torch.nn.Linear(encoder.features, 4)
+        self.register_buffer("centre", torch.zeros(4))
+        {init}
+
+    def loss(self, *views):
+        (y,) = self.run_network(self.backbone, views[0])
+        z = self.head(y)
+        {loss}
+        return (z - self.centre).square().mean(), {{"z": z}}
+
+    def after_update(self, step, total):
+        {after}
+        return
+"""
 
 
 def own_method_spec(path: Path, **how: Any) -> PretrainSpec:
@@ -22,3 +44,32 @@ def own_method_spec(path: Path, **how: Any) -> PretrainSpec:
     told = {name.removeprefix("objective."): value for name, value in read_method_settings(path, path.name).items()}
     del told[METHOD_RECIPE_KEY]
     return pretrain_spec({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)
+
+
+def example_spec(name: str, **how: Any) -> PretrainSpec:
+    """Return a small pretraining with an example, with two small crops if its recipe has further views."""
+    spec = own_method_spec(EXAMPLE_METHODS[name], **how)
+    sizes = {key: min(value, LARGEST_SIZE) for key, value in spec.objective.settings.items() if type(value) is int}
+    further = {"local": FurtherViews(**vars(VIEW), count=2, size=0.5)} if name in MULTI_CROP_EXAMPLES else {}
+    return replace(
+        spec,
+        data=replace(spec.data, views=replace(spec.data.views, further=further)),
+        objective=replace(spec.objective, settings=spec.objective.settings | sizes),
+    ).canonical()
+
+
+def with_tiny_vit(spec: PretrainSpec, **arguments: float) -> PretrainSpec:
+    """Return the pretraining with a ViT of two blocks and AdamW; `arguments` are passed on to timm."""
+    shape = {"patch_size": 4, "embed_dim": 12, "depth": 2, "num_heads": 2}
+    return replace(
+        spec,
+        model=replace(spec.model, encoder="timm/vit_tiny_patch16_224", arguments=shape | arguments),
+        optimizer=replace(spec.optimizer, name="adamw", base_lr=1e-3, trust=None, clip_norm=3.0),
+    )
+
+
+def write_module_method(folder: Path, init: str = "", loss: str = "", after: str = "") -> Path:
+    """Write a small method with a buffer, and with a further line in `__init__`, `loss` and `after_update`."""
+    path = folder / "mine.py"
+    path.write_text(MODULE_METHOD.format(init=init, loss=loss, after=after))
+    return path

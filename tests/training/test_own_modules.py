@@ -1,0 +1,200 @@
+"""Check the examples and other modules of users on two processes, on an accelerator, in float16 and compiled."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor
+
+from harness.data.storage.prepared_dataset import Dataset
+from harness.execution import compile_check
+from harness.specs.pretraining import PretrainSpec
+from harness.training import compilation, invariants
+from harness.training.batches import noise_groups
+from harness.training.distributed import CPU, Ranks
+from harness.training.pretraining import Pretraining
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.own_methods import (
+    EXAMPLE_METHODS,
+    example_spec,
+    own_method_spec,
+    with_tiny_vit,
+    write_module_method,
+)
+from tests.support.runs.small_pretrainings import initial_state
+from tests.support.runs.task_checks import bitwise_equal
+
+examples = pytest.mark.parametrize("name", EXAMPLE_METHODS)
+# the example, the images that share statistics among the 8 of an update, and whether the encoder is a ViT
+SPLITS = [(name, statistics, False) for name in EXAMPLE_METHODS for statistics in (8, 4)] + [("dino", 8, True)]
+OWN_NORM = {
+    "init": "self.norm = torch.nn.BatchNorm1d(4, affine=False)",
+    "loss": "z = self.norm(z).exp(); z = z * self.mean_over_all(z)",
+}
+
+
+def update(state: TrainingState, spec: PretrainSpec, brightness: float = 1.0) -> Tensor:
+    """Execute the next update on this process's part of noise that is the same for any number of processes."""
+    plan, sizes = state.ranks.plan, [size for _, size in spec.sized_views()]
+    dtype = torch.float64 if spec.precision == "float64" else torch.float32
+    (views,) = noise_groups(sizes, 1, plan.update_batch, state.step, CPU, dtype)
+    parts = torch.from_numpy(plan.positions(0, 1)).split(plan.microbatch)
+    groups = [tuple((brightness * view[own]).to(state.ranks.device) for view in views) for own in parts]
+    return train_step(state, groups)[0]
+
+
+def train(spec: PretrainSpec, path: Path, device: torch.device = CPU) -> dict[str, Tensor]:
+    """Return the losses of three updates, and the method's parameters and buffers after them."""
+    state, losses = initial_state(spec, device, method_file=path), []
+    for _ in range(3):
+        losses.append(state.ranks.average(update(state, spec)))
+        invariants.check_state(state, spec)
+    return {name: value.cpu() for name, value in {"losses": torch.stack(losses), **state.method.state_dict()}.items()}
+
+
+def train_split(name: str, statistics: int, is_vit: bool) -> dict[str, Tensor]:
+    spec = example_spec(name, statistics=statistics, precision="float64")
+    return train(with_tiny_vit(spec) if is_vit else spec, EXAMPLE_METHODS[name])
+
+
+def train_in_float64(path: Path) -> dict[str, Tensor]:
+    return train(own_method_spec(path, precision="float64"), path)
+
+
+def rank_main(_rank: int, local_centre: Path, own_norm: Path) -> dict[Any, Any]:
+    """Train every example on one of two ranks, a method whose centre follows this rank alone, and one with a norm."""
+    found: dict[Any, Any] = {split: train_split(*split) for split in SPLITS}
+    with pytest.raises(invariants.InvariantError) as mistake:
+        train(own_method_spec(local_centre), local_centre)
+    return found | {"local centre": str(mistake.value), "own norm": train_in_float64(own_norm)}
+
+
+@pytest.fixture(scope="module")
+def two(tmp_path_factory: pytest.TempPathFactory) -> list[dict[Any, Any]]:
+    """Return the result of `rank_main` on each of two ranks."""
+    path = write_module_method(tmp_path_factory.mktemp("method"), after="self.centre += self.outputs['z'].mean(0)")
+    return run_on_two_ranks(rank_main, path, write_module_method(tmp_path_factory.mktemp("norm"), **OWN_NORM))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("split", SPLITS, ids=str)
+def test_two_processes_equal_one(split: tuple[str, int, bool], two: list[dict[Any, Any]]) -> None:
+    """Check that losses, weights, teachers, queues and centres agree to 1e-10, with one and with two groups."""
+    alone = train_split(*split)
+    for found in two:
+        torch.testing.assert_close(found[split], alone, rtol=1e-10, atol=1e-10)
+
+
+@pytest.mark.slow
+def test_a_batch_norm_of_torch_and_a_mean_over_all(two: list[dict[Any, Any]], tmp_path: Path) -> None:
+    """Check that torch's batch norm in a head, and `mean_over_all` with its gradient, use the images of both ranks."""
+    alone = train_in_float64(write_module_method(tmp_path, **OWN_NORM))
+    for found in two:
+        torch.testing.assert_close(found["own norm"], alone, rtol=1e-10, atol=1e-10)
+
+
+@pytest.mark.slow
+def test_buffers_that_differ_between_processes_end_the_run(two: list[dict[Any, Any]]) -> None:
+    """Check that both processes notice a centre that each of them has moved by its own images."""
+    message = "update 1: `self.centre` differs between the processes; change it only from `self.collect(name)`"
+    assert [found["local centre"] for found in two] == [message, message]
+
+
+def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
+    """Check that `after_update` gets a row for each image of an update that passes in two groups."""
+    path = write_module_method(tmp_path, loss="z = z + views[0][:, 0, 0, :1] - z.detach()")
+    spec = own_method_spec(path, statistics=4)
+    state = initial_state(spec, method_file=path)
+    update(state, spec)
+    pixels = noise_groups([spec.data.image_size] * 2, 1, 8, 0, CPU, torch.float32)[0][0][:, 0, 0, 0]
+    torch.testing.assert_close(state.method.collect("z")[:, 0], pixels)
+
+
+@examples
+def test_whole_updates_on_the_accelerator(name: str, accelerator: ModuleType, digits: Dataset) -> None:
+    """Check that an example gives the CPU's loss from the loader on, and that the host does not wait for the device."""
+    losses = []
+    for device in (CPU, accelerator.DEVICE):
+        spec = example_spec(name, precision="float64")
+        task = Pretraining(spec, digits, Ranks.join(8, 8, device), method_file=EXAMPLE_METHODS[name])
+        batches = task.feed(0)
+        first, second = next(batches), next(batches)
+        with accelerator.allow_generators():
+            task.update(0, first)  # the first update also copies constants to the device
+            with accelerator.count_host_waits() as waits:
+                task.update(1, second)
+        assert not waits
+        losses.append(task.last_metrics()["loss"])
+        task.close()
+    assert losses[1] == pytest.approx(losses[0], rel=1e-8)
+
+
+@pytest.mark.parametrize("name", ["moco", "dino"])
+def test_an_overflow_leaves_queue_and_centre_alone(name: str, accelerator: ModuleType) -> None:
+    """Check that outputs that have overflowed in float16 reach no buffer, and that those of good updates do."""
+    spec = example_spec(name, precision="float16")
+    state = initial_state(spec, accelerator.DEVICE, method_file=EXAMPLE_METHODS[name])
+    state.loss_scaler.scale.fill_(1)
+    before = {key: buffer.cpu().clone() for key, buffer in state.own_buffers().items()}
+    for brightness, is_undone in ((1e6, True), (1.0, False)):
+        assert bool(update(state, spec, brightness).isfinite()) != is_undone
+        assert bitwise_equal({key: buffer.cpu() for key, buffer in state.own_buffers().items()}, before) == is_undone
+
+
+@pytest.mark.parametrize("name", ["moco", "dino"])
+def test_the_trial_of_compiled_updates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a module passes the trial when its views are joined, and fails it if only its buffers go wrong."""
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
+    spec = example_spec(name, precision="float64")
+    state = initial_state(spec, method_file=EXAMPLE_METHODS[name])
+
+    def spoil_buffers(trial: TrainingState, _number: int) -> Tensor:
+        loss = update(trial, spec)
+        for buffer in trial.own_buffers().values() if trial.method.joins_views else ():
+            buffer.neg_()
+        return loss
+
+    right = compile_check.compare_compiled_updates(state, lambda trial, _: update(trial, spec), updates=1)
+    wrong = compile_check.compare_compiled_updates(state, spoil_buffers, updates=1)
+    assert (right.agrees("float64"), wrong.agrees("float64")) == (True, False)
+
+
+@pytest.mark.slow
+def test_traced_heads_of_a_module(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that DINO's heads can be traced for its large and its small crops, and give the same updates."""
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (compilation.MLP,))  # all blocks would take a minute
+    spec = example_spec("dino", precision="float64")
+    state = initial_state(spec, method_file=EXAMPLE_METHODS["dino"])
+    check = compile_check.compare_compiled_updates(state, lambda trial, _: update(trial, spec), "eager", 2)
+    assert check.agrees("float64")
+
+
+def test_a_network_in_evaluation_mode_gets_its_batch_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a frozen network of a compiled method may get batches of changing size that are not images."""
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
+    path = write_module_method(
+        tmp_path, init="self.frozen = torch.nn.Tanh()", loss="self.frozen(z); self.frozen(z[:2])"
+    )
+    spec = own_method_spec(path)
+    state = initial_state(spec, method_file=path)
+    state.method.frozen.eval()
+    compilation.compile_networks(state)
+    assert update(state, spec).isfinite()
+
+
+def test_random_numbers_of_a_method_follow_from_the_update(tmp_path: Path, digits: Dataset) -> None:
+    """Check that a method's draws need no saved generator, because a checkpoint does not hold that of a GPU."""
+    path, losses = write_module_method(tmp_path, loss="z = z + torch.randn_like(z)"), []
+    for seed in (1, 2):
+        task = Pretraining(own_method_spec(path), digits, Ranks.join(8, 8), method_file=path)
+        torch.manual_seed(seed)
+        task.update(0, next(task.feed(0)))
+        losses.append(task.last_metrics()["loss"])
+        task.close()
+    assert losses[0] == losses[1]
