@@ -1,0 +1,211 @@
+"""Examine a user's method before its first training, in a few updates on noise.
+
+A run key promises one result, however often the run is interrupted and however many processes work on it. A method
+breaks this promise without any error if it keeps something that no checkpoint holds, or if its `loss` changes a
+buffer. The updates run on the CPU, because only there do two equal computations always give the same bits.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import pickle
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import torch
+from torch import Tensor, nn
+
+from harness.core.atomic_write import write_json
+from harness.core.errors import ConfigError, first_line
+from harness.models.resnet import find_foreign_encoders
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
+from harness.training.batch_plan import BatchPlan
+from harness.training.batches import noise_groups
+from harness.training.distributed import CPU, Ranks, broadcast_from_rank0
+from harness.training.hidden_state import digest_tensor, summarize_hidden_state
+from harness.training.precision import parameter_dtype
+from harness.training.random_layers import seed_random_layers
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+
+EXAMINED_IMAGES = 4  # in each update
+UPDATES_BEFORE_CHECKPOINT = 2  # one more update follows it
+LARGEST_RESNET_IMAGE = 64  # our ResNets take any size; other encoders are examined at the size of the run
+NAMED_AT_MOST = 3  # values or parameters in a message
+STATE_REMEDY = "keep it in a buffer of a `Method` class (`register_buffer`), and change it in `after_update`"
+
+# creates the initial state of a training, and executes the method's file anew for it, as a resumed run does
+BuildState = Callable[[PretrainSpec, Ranks], TrainingState]
+
+
+def examine_at_first_use(spec: PretrainSpec, build: BuildState, file: Path, passed: Path) -> None:
+    """Examine a method unless the folder `passed` says that it has passed; raise ConfigError in all processes if not.
+
+    The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate.
+    """
+    facts = {
+        "model": to_json_value(spec.model),
+        "objective": to_json_value(spec.objective),
+        "views": len(spec.sized_views()),
+        "torch": torch.__version__,
+    }
+    verdict = passed / f"{hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]}.json"
+
+    def find_refusal() -> ConfigError | None:
+        if verdict.exists():
+            return None
+        try:
+            examine_method(spec, build, file)
+        except ConfigError as refusal:
+            return refusal
+        write_json(verdict, facts)
+        return None
+
+    if refusal := broadcast_from_rank0(find_refusal):
+        raise refusal
+
+
+def examine_method(spec: PretrainSpec, build: BuildState, file: Path) -> None:
+    """Raise ConfigError if an interruption changes the training, or if a trained parameter gets no gradient."""
+    spec, ranks = _shrink(spec), Ranks(BatchPlan(EXAMINED_IMAGES, EXAMINED_IMAGES))
+    with _deterministic_algorithms():
+        whole = build(spec, ranks)
+        name, reached = whole.method.name, _watch_gradients(whole)
+        whole.step = whole.total // 2  # a schedule may freeze layers at the start, and has its initial value there
+        for _ in range(UPDATES_BEFORE_CHECKPOINT):
+            _update(whole, spec)
+        checkpoint = io.BytesIO()
+        torch.save(whole.state_dict(), checkpoint)
+        kept = summarize_hidden_state(whole.method, file)
+        expected = _update(whole, spec)
+        _check_gradients(whole, reached)
+
+        resumed = build(spec, ranks)
+        _load_checkpoint(resumed, checkpoint)
+        lost = _list_differences(kept, summarize_hidden_state(resumed.method, file))
+        differs = _summarize_result(resumed, _update(resumed, spec)) != _summarize_result(whole, expected)
+
+    # What each update overwrites is equal again by now. What is not, such as a counter, may take effect much later.
+    lasting = _list_differences(*(summarize_hidden_state(state.method, file) for state in (whole, resumed)))
+    if causes := lasting or (lost if differs else []):
+        effect = "gives other numbers" if differs else "may give other numbers"
+        problem = f"{name} {effect} after an interruption, because no checkpoint holds {_join(causes)}"
+        raise ConfigError(problem, STATE_REMEDY)
+    if differs:
+        problem = f"{name} gives other numbers when an update is repeated from a checkpoint"
+        raise ConfigError(problem, "use no clock, no file and no other random numbers than those of torch")
+    _check_loss_changes_no_buffer(whole, spec)
+
+
+def _shrink(spec: PretrainSpec) -> PretrainSpec:
+    """Return the training with few images in an update, in a precision that a CPU computes quickly."""
+    size = spec.data.image_size
+    is_ours = spec.describe_backbone() is None
+    return replace(
+        spec,
+        data=replace(spec.data, image_size=min(size, LARGEST_RESNET_IMAGE) if is_ours else size),
+        schedule=replace(spec.schedule, update_batch=EXAMINED_IMAGES, statistics_batch=EXAMINED_IMAGES),
+        precision="float64" if spec.precision == "float64" else "float32",
+    )
+
+
+@contextmanager
+def _deterministic_algorithms() -> Iterator[None]:
+    """Return a context in which threads add their numbers in a fixed order, as in the gradient of `x[indices]`."""
+    before = torch.are_deterministic_algorithms_enabled(), torch.is_deterministic_algorithms_warn_only_enabled()
+    torch.use_deterministic_algorithms(True, warn_only=True)
+    try:
+        yield
+    finally:
+        torch.use_deterministic_algorithms(before[0], warn_only=before[1])
+
+
+def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
+    """Return noise in place of the views of the next update."""
+    sizes = [size for _, size in spec.sized_views()]
+    return noise_groups(sizes, 1, EXAMINED_IMAGES, state.step, CPU, parameter_dtype(spec.precision))[0]
+
+
+def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:
+    """Execute the next update on noise, and return its loss."""
+    seed_random_layers(spec.seed, state.step, 0)
+    with _say_where():
+        return train_step(state, [_draw_views(state, spec)])[0]
+
+
+@contextmanager
+def _say_where() -> Iterator[None]:
+    """Add to an error in the method that its batch was not that of the run, which may be the cause."""
+    try:
+        yield
+    except ConfigError as error:
+        raise ConfigError(f"{error.problem} (in a trial with {EXAMINED_IMAGES} images)", error.remedy) from error
+
+
+def _check_loss_changes_no_buffer(state: TrainingState, spec: PretrainSpec) -> None:
+    """Raise ConfigError if `loss` changes a buffer, because each process calls it for other images."""
+    before = {name: digest_tensor(buffer) for name, buffer in state.own_buffers().items()}
+    with _say_where():
+        state.method.loss(*_draw_views(state, spec))
+    changed = [name for name, buffer in state.own_buffers().items() if digest_tensor(buffer) != before.get(name)]
+    if changed:
+        names = _join([f"`self.{name}`" for name in changed])
+        raise ConfigError(
+            f"the `loss` of {state.method.name} changes {names}, so its results would depend on the number of GPUs",
+            "return what is needed beside the loss, and change buffers in `after_update`, from `self.collect(name)`",
+        )
+
+
+def _watch_gradients(state: TrainingState) -> set[nn.Parameter]:
+    """Return a set to which each parameter is added when a backward pass reaches it."""
+    reached: set[nn.Parameter] = set()
+    for parameter in state.trained_parameters():
+        parameter.register_post_accumulate_grad_hook(reached.add)
+    return reached
+
+
+def _check_gradients(state: TrainingState, reached: set[nn.Parameter]) -> None:
+    """Raise ConfigError for trained parameters that no gradient has reached."""
+    excused = set(reached)
+    for encoder in find_foreign_encoders(state.method):  # it may have parts for other tasks, such as a mask token
+        if not reached.isdisjoint(encoder.parameters()):
+            excused.update(encoder.parameters())
+    missed = [name for name, one in state.method.named_parameters() if one.requires_grad and one not in excused]
+    if missed:
+        raise ConfigError(
+            f"no gradient of the loss of {state.method.name} reaches {_join([f'`self.{name}`' for name in missed])}",
+            "look for a `detach` or an unused layer, or call `requires_grad_(False)` for what is not to be trained",
+        )
+
+
+def _load_checkpoint(state: TrainingState, checkpoint: io.BytesIO) -> None:
+    """Resume a training; raise ConfigError if the method cannot load what it has saved."""
+    checkpoint.seek(0)
+    try:
+        state.load_state_dict(torch.load(checkpoint, weights_only=True))
+    except (RuntimeError, ValueError, pickle.UnpicklingError) as error:
+        reasons = [line.strip() for line in str(error).splitlines() if line.startswith("\t")] or [first_line(error)]
+        raise ConfigError(
+            f"{state.method.name} cannot load its own checkpoint ({reasons[0].rstrip('.')})",
+            "create every parameter and buffer in `__init__`, with its final shape",
+        ) from error
+
+
+def _summarize_result(state: TrainingState, loss: Tensor) -> dict[str, str]:
+    """Return the digests of a loss and of the method's parameters and buffers."""
+    saved = {"": loss, **state.method.state_dict()}
+    return {name: digest_tensor(value) for name, value in saved.items() if isinstance(value, Tensor)}
+
+
+def _list_differences(one: dict[str, object], other: dict[str, object]) -> list[str]:
+    return [name for name in one | other if one.get(name) != other.get(name)]
+
+
+def _join(names: list[str]) -> str:
+    more = f" and {len(names) - NAMED_AT_MOST} more" if len(names) > NAMED_AT_MOST else ""
+    return ", ".join(names[:NAMED_AT_MOST]) + more

@@ -1,0 +1,166 @@
+"""Check that the examination refuses methods whose results would depend on an interruption, and names the cause."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.execution import examination
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import write_spec
+from harness.training.distributed import Ranks
+from harness.training.pretraining import build_pretraining_state
+from harness.training.state import TrainingState
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.own_methods import EXAMPLE_METHODS, example_spec, own_method_spec, write_module_method
+from tests.support.runs.small_pretrainings import IMAGES
+
+GLOBAL_QUEUE = """import torch
+from torch.nn import functional as F
+from harness.methods import method
+
+QUEUE = []
+
+@method(predictor=False, target="ema")
+def moco(q1, q2, k1, k2):
+    query, keys = F.normalize(q1, dim=1), F.normalize(k2, dim=1)
+    logits = query @ torch.cat([keys, *QUEUE]).T / 0.2
+    QUEUE[:] = [keys.detach(), *QUEUE[:7]]
+    return F.cross_entropy(logits, torch.arange(len(query)))
+"""
+NOT_HELD = "Mine {} other numbers after an interruption, because no checkpoint holds {}; keep it in a buffer"
+# for each fault: the lines of `write_module_method`, and the message
+FAULTS = {
+    "attribute": (
+        {"init": "self.mean = 0.0", "loss": "z = z - self.mean", "after": "self.mean = self.collect('z').mean(0)"},
+        NOT_HELD.format("gives", "`self.mean`"),
+    ),
+    "schedule in an attribute": (
+        {"init": "self.factor = 1.0", "loss": "z = z * self.factor", "after": "self.factor = 1 + step / total"},
+        NOT_HELD.format("gives", "`self.factor`"),
+    ),
+    "counter that acts later": (
+        {"init": "self.calls = 0", "loss": "z = z * (1 + (self.calls > 1000))", "after": "self.calls += 1"},
+        NOT_HELD.format("may give", "`self.calls`"),
+    ),
+    "attribute of the class": (
+        {"init": "Mine.seen = []", "after": "Mine.seen.append(step)"},
+        NOT_HELD.format("may give", "the class `Mine`"),
+    ),
+    "unsaved buffer": (
+        {
+            "init": "self.register_buffer('shift', torch.zeros(()), persistent=False)",
+            "loss": "z = z + self.shift",
+            "after": "self.shift += 1",
+        },
+        NOT_HELD.format("gives", "the buffer `self.shift` with persistent=False"),
+    ),
+    "own generator": (
+        {"init": "self.dice = torch.Generator()", "loss": "z = z + torch.rand((), generator=self.dice)"},
+        NOT_HELD.format("gives", "`self.dice`"),
+    ),
+    "random numbers of Python": (
+        {"loss": "import random; z = z + random.random()"},
+        "Mine gives other numbers when an update is repeated from a checkpoint; use no clock",
+    ),
+    "growing buffer": (
+        {"after": "self.centre = torch.cat([self.centre.view(-1, 1, 4), self.centre.view(-1, 1, 4)])"},
+        r"Mine cannot load its own checkpoint \(size mismatch for centre: .*\); create every parameter and buffer in",
+    ),
+    "buffer changed by the loss": (
+        {"loss": "self.centre.lerp_(z.detach().mean(0), 0.1)"},
+        "the `loss` of Mine changes `self.centre`, so its results would depend on the number of GPUs; return",
+    ),
+    "unused layer": (
+        {"init": "self.spare = torch.nn.Linear(2, 2)"},
+        "no gradient of the loss of Mine reaches `self.spare.weight`, `self.spare.bias`; look for a `detach`",
+    ),
+    "detached encoder": (
+        {"loss": "z = self.head(y.detach())"},
+        r"no gradient of the loss of Mine reaches `self.backbone.conv1.weight`, .* and \d+ more; look",
+    ),
+    "too few images": ({"loss": "z.topk(5, dim=0)"}, r"out of range \(in a trial with 4 images\)"),
+}
+
+
+def examine(path: Path, spec: PretrainSpec | None = None, passed: Path | None = None) -> None:
+    """Examine the method in a file; with `passed`, as a run does."""
+
+    def build(small: PretrainSpec, ranks: Ranks) -> TrainingState:
+        return build_pretraining_state(small, IMAGES, 10, ranks, path)
+
+    if passed is None:
+        examination.examine_method(spec or own_method_spec(path), build, path)
+    else:
+        examination.examine_at_first_use(spec or own_method_spec(path), build, path, passed)
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_faults_are_refused_with_their_cause(fault: str, tmp_path: Path) -> None:
+    """Check that each way to hide state or to lose a gradient is refused in one sentence that names the culprit."""
+    lines, message = FAULTS[fault]
+    with pytest.raises(ConfigError, match=message) as refusal:
+        examine(write_module_method(tmp_path, **lines))
+    assert "\n" not in str(refusal.value)
+
+
+def test_harmless_habits_pass(tmp_path: Path) -> None:
+    """Check that constants, frozen layers, torch's random numbers and values that each update overwrites pass."""
+    init = "self.weights = [1.0, torch.rand(())]; self.spare = torch.nn.Linear(2, 2).requires_grad_(False)"
+    loss = "self.last = z.detach(); z = torch.nn.functional.dropout(z) * self.weights[1]"
+    examine(write_module_method(tmp_path, init=init, loss=loss))
+
+
+@pytest.mark.parametrize("name", EXAMPLE_METHODS)
+def test_the_examples_pass(name: str) -> None:
+    """Check that no example is refused."""
+    examine(EXAMPLE_METHODS[name], example_spec(name))
+
+
+def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
+    """Check that MoCo with a global queue, whose accuracy would depend on a Ctrl-C, fails before its first update."""
+    path = tmp_path / "moco.py"
+    path.write_text(GLOBAL_QUEUE)
+    key, after_update = write_spec(runs, own_method_spec(path)), Mock(return_value=True)
+    with pytest.raises(ConfigError, match=r"^moco gives other numbers .* no checkpoint holds the global `QUEUE`; keep"):
+        execute_run(key, place, stop_requested=after_update)
+    after_update.assert_not_called()
+    record = runs.read(key)
+    assert record is not None
+    assert (record.state, "the global `QUEUE`" in str(record.error)) == ("failed", True)
+
+
+def test_a_method_is_examined_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that other schedules share a verdict, but that an edited or a refused method is examined again."""
+    monkeypatch.setattr(examination, "examine_method", examined := Mock())
+    path, passed = tmp_path / "mine.py", tmp_path / "passed"
+    shutil.copy(EXAMPLE_METHODS["vicreg"], path)
+    for epochs in (1, 2):
+        examine(path, own_method_spec(path, epochs=epochs), passed)
+    assert examined.call_count == 1
+    path.write_text(f"{path.read_text()}# edited\n")
+    examined.side_effect = ConfigError("refused")
+    for _ in range(2):
+        with pytest.raises(ConfigError, match="refused"):
+            examine(path, passed=passed)
+
+
+def _refusal_of_a_rank(_rank: int, path: Path) -> str:
+    with pytest.raises(ConfigError) as refusal:
+        examine(path, passed=path.parent / "passed")
+    return str(refusal.value)
+
+
+@pytest.mark.slow
+def test_all_processes_learn_of_a_refusal(tmp_path: Path) -> None:
+    """Check that the first of two processes examines alone, and that the other does not wait for it for ever."""
+    path = tmp_path / "moco.py"
+    path.write_text(GLOBAL_QUEUE)
+    assert ["the global `QUEUE`" in said for said in run_on_two_ranks(_refusal_of_a_rank, path)] == [True, True]
