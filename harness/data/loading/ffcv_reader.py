@@ -10,6 +10,7 @@ decoder. `MultiViewDecoder` decodes each image only once for all views.
 
 from __future__ import annotations
 
+import copy
 import functools
 import queue
 import threading
@@ -154,6 +155,15 @@ class FfcvReader:
                 yield next_batch
         finally:
             thread.stop()
+
+    def share(self) -> FfcvReader:
+        """Return a reader with the same file and workers, whose `close` stops only its own iterators.
+
+        A pretraining goes on reading after a measurement on the same file has ended.
+        """
+        reader = copy.copy(self)
+        reader._threads = weakref.WeakSet()
+        return reader
 
     def workspace(self) -> JpegWorkspace:
         """Return the decoder and memory of the current thread, and create them when they are first needed."""

@@ -93,7 +93,7 @@ class Loader:
                 from harness.data.loading.ffcv_reader import shared_reader  # noqa: PLC0415 - imports FFCV
             except ImportError:
                 return TorchReader(beton, threads)
-            return shared_reader(beton, threads)
+            return shared_reader(beton, threads).share()
 
 
 @functools.lru_cache(maxsize=8)

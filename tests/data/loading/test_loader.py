@@ -223,6 +223,16 @@ def test_closing_the_loader_ends_its_threads(photos: Path, draw_params: DrawView
     assert threads() == 0
 
 
+def test_closing_a_loader_leaves_others_of_the_same_file(photos: Path, draw_params: DrawViewParams) -> None:
+    """Check that a training gets all its batches although a measurement on the same images has ended meanwhile."""
+    with Loader(photos, BATCH, SIZE) as training:
+        batches = training.batches(np.tile(np.arange(BATCH), 20), draw_params)
+        next(batches)
+        Loader(photos, BATCH, SIZE).close()
+        assert threads() == 1
+        assert len(list(batches)) == 19
+
+
 def test_an_exception_in_a_thread_is_raised_in_the_caller(loader: Loader, draw_params: DrawViewParams) -> None:
     """Check that an exception in FFCV's pipeline is raised in the caller, which would otherwise wait for ever."""
 
